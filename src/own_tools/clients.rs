@@ -26,15 +26,16 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, clients)
 }
 
-/// Watches the brokers for some seconds, and prints a table of their clients.
+/// Watches the brokers for some seconds, and prints a table of their clients with their rates. With
+/// `--topic` it prints when each client last wrote or read that topic. Returns the exit code.
 async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS).unsigned_abs();
     let top = usize::try_from(command::number(parsed, "top")?.unwrap_or(TOP)).unwrap_or(usize::MAX);
     let topic = parsed.value("topic");
 
-    // The table of a topic has no rates.
-    let time =
-        Duration::from_secs(if topic.is_some() && !parsed.has("json") { 0 } else { seconds });
+    // The table of a topic has no rates, so there is no need to wait.
+    let needs_rates = topic.is_none() || parsed.has("json");
+    let time = Duration::from_secs(if needs_rates { seconds } else { 0 });
     let mut usage = usage::watch(cluster, topic.map(str::to_owned), time).await?;
 
     say(&match topic {
@@ -43,6 +44,8 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
             usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.wrote.max(rates.read)));
             topic_report(&usage, topic, top)
         }
+        // After a switch to another cluster, brokers send their clients on to it. Show first the
+        // clients that have come here most recently.
         None if usage.clients.iter().any(|(_, rates)| rates.sent_on.is_some()) => {
             usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.sent_on));
             let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();

@@ -45,9 +45,10 @@ async fn watch(parsed: &Parsed) -> i32 {
     }
 }
 
-/// Examines the cluster, prints the report, and returns the exit code for its verdict. `clears`
-/// says whether to clear the screen first.
+/// Examines the cluster, prints the report as text or JSON, and returns the exit code for its
+/// verdict. `clears` says whether to clear the screen first.
 async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
+    // The examination makes several requests in a row, each with its own time limit.
     let examined =
         tokio::time::timeout(BROKER_TIMEOUT * 6, examine(cluster)).await.unwrap_or_else(|_| {
             Err(ClientError::Timeout("the brokers do not answer in time".to_owned()))
@@ -64,6 +65,8 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     vltava_tools::output::control(std::io::stdout(), if clears { "\x1b[H\x1b[J" } else { "" });
     let mut value = seen.json();
     let mut text = seen.text();
+
+    // Mirrors are topics that are copied from another cluster. Their problems are only appended.
     let mirrors = mirror_problems(cluster, &seen).await;
     text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
     if !mirrors.is_empty() {

@@ -30,8 +30,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, drain)
 }
 
-/// Cordons a broker and moves its leaderships away, and with `--replicas` its replicas too. With
-/// `--undo` it does the reverse. Then says whether the broker may be stopped.
+/// Cordons a broker, so that it gets no new replicas, and moves its leaderships away, and with
+/// `--replicas` its replicas too. With `--undo` it does the reverse. Then says whether the broker may
+/// be stopped, and returns the exit code.
 async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let [id] = parsed.arguments.as_slice() else {
         return Err(Failure::misread("name one broker by its id"));
@@ -59,14 +60,19 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Ok(conclude(&seen, after, id, parsed, stuck, Some(text)));
     }
 
-    if !moving::cordon(cluster, id, !undo).await? && !undo {
+    let wants_cordon = !undo;
+    let is_cordon_changed = moving::cordon(cluster, id, wants_cordon).await?;
+    if wants_cordon && !is_cordon_changed {
         complain(&format!(
             "broker {id} could not be cordoned: new topics may still be placed on it\n"
         ));
     }
+
+    // Leaderships leave before the replicas, and return after them.
     if !undo {
         moving::hand_over(cluster, &layout, &leading::take_from(&layout, id)).await?;
     }
+    // The number of replicas that no other broker can take.
     let mut stuck = 0;
     if with_replicas {
         let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
@@ -79,7 +85,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         moving::hand_over(cluster, &layout, &leading::give_to(&layout, id)).await?;
     }
 
-    settle(cluster, id, undo).await?;
+    await_new_leaders(cluster, id, undo).await?;
     let seen = look::before_stop(cluster).await?;
     Ok(conclude(&seen, look::layout_of(&seen), id, parsed, stuck, None))
 }
@@ -111,9 +117,11 @@ fn simulate(mut layout: Layout, id: NodeId, parsed: &Parsed) -> (Layout, usize) 
 fn apply(layout: &mut Layout, mut handover: Handover) {
     for (place, partition) in &mut layout.partitions {
         if let Some(replicas) = handover.targets.remove(place) {
-            let is_in_sync =
-                |id: &NodeId| partition.in_sync.contains(id) || !partition.replicas.contains(id);
-            partition.in_sync = replicas.iter().copied().filter(is_in_sync).collect();
+            partition.in_sync = replicas
+                .iter()
+                .copied()
+                .filter(|id| partition.in_sync.contains(id) || !partition.replicas.contains(id))
+                .collect();
             partition.replicas = replicas;
         }
         let has_left = partition.leader.is_some_and(|id| !partition.replicas.contains(&id));
@@ -153,7 +161,7 @@ fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
 }
 
 /// Waits until all brokers know the new leaders.
-async fn settle(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Failure> {
+async fn await_new_leaders(cluster: &mut Cluster, id: NodeId, undo: bool) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
         let layout = look::layout(cluster).await?;
@@ -179,9 +187,12 @@ fn conclude(
     preview: Option<String>,
 ) -> i32 {
     let undo = parsed.has("undo");
+    // Nodes with a full or hanging disk, or with stale metadata, cannot stand in for this broker.
     stopping::discount_failing(seen, &mut layout);
     let leads = layout.led(id);
     let replicas = layout.hosted(id).count();
+
+    // `harm` is what would break while the broker is stopped.
     let mut harm = stopping::harm(seen, &layout, id);
     // A broker that is emptied for good need not return.
     let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
@@ -202,21 +213,21 @@ fn conclude(
     }
 
     let led = counted(leads, "partition");
-    let held = counted(replicas, "replica");
+    let replica_count = counted(replicas, "replica");
     say(&match &preview {
-        Some(text) => format!("{text}\nthen it would lead {led} and have {held}\n"),
-        None => format!("broker {id} leads {led} and has {held}\n"),
+        Some(text) => format!("{text}\nthen it would lead {led} and have {replica_count}\n"),
+        None => format!("broker {id} leads {led} and has {replica_count}\n"),
     });
+    if undo {
+        return code;
+    }
+
     let (safe, not_safe) = match preview {
         Some(_) => ("it would be safe to stop it\n", "it would not be safe to stop it:\n"),
         None => {
             ("it is safe to stop it; --undo gives its share back\n", "it is not safe to stop it:\n")
         }
     };
-    if undo {
-        return code;
-    }
-
     if stuck > 0 {
         let count = counted(stuck, "replica");
         say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
@@ -228,6 +239,7 @@ fn conclude(
         say(safe);
         return code;
     }
+
     say(not_safe);
     for item in harm.iter().take(LISTED_MAX) {
         say(&format!("  {item}\n"));

@@ -124,34 +124,48 @@ fn day_and_time(time: Millis) -> (String, String) {
     (day.to_owned(), time.to_owned())
 }
 
-/// Formats the events by day. Equal events share a line, unless `shows_all` is set.
-fn text(answer: Answer, since: Millis, shows_all: bool) -> String {
+/// Turns events into lines. An event is merged into a recent line that says the same, unless
+/// `shows_all` is set.
+fn merge_into_lines(events: Vec<Event>, shows_all: bool) -> Vec<Line> {
     let mut lines = Vec::<Line>::new();
-    for event in answer.events {
-        // An event must not join a line that lies before another event of the same node. Otherwise
-        // a node's return could be printed before its loss.
-        let is_between = |line: &Line| {
-            event.kind != Kind::Rebalance && !line.event.brokers.is_disjoint(&event.brokers)
-        };
-        let candidates = lines
-            .iter()
-            .rev()
-            .take(COMPARED_MAX)
-            .position(is_between)
-            .map_or(COMPARED_MAX, |index| index + 1);
-        if shows_all || !lines.iter_mut().rev().take(candidates).any(|line| line.absorb(&event)) {
+    for event in events {
+        if shows_all || !merge_into_recent(&mut lines, &event) {
             lines.push(Line { times: 1, last: event.time, event });
         }
     }
+    lines
+}
+
+/// Merges `event` into one of the latest `lines`, if one says the same. Returns whether it did.
+fn merge_into_recent(lines: &mut [Line], event: &Event) -> bool {
+    for line in lines.iter_mut().rev().take(COMPARED_MAX) {
+        // An event must not join a line that lies before another event of the same node. Otherwise
+        // a node's return could be printed before its loss.
+        let is_barrier =
+            event.kind != Kind::Rebalance && !line.event.brokers.is_disjoint(&event.brokers);
+        if line.absorb(event) {
+            return true;
+        }
+        if is_barrier {
+            break;
+        }
+    }
+    false
+}
+
+/// Formats the events by day, and then the notes on gaps in the history. Equal events share a line,
+/// unless `shows_all` is set. `since` is the start of the time that was asked for.
+fn text(answer: Answer, since: Millis, shows_all: bool) -> String {
+    let lines = merge_into_lines(answer.events, shows_all);
 
     let mut text = String::new();
-    let mut today = String::new();
+    let mut current_day = String::new();
     // Writing to a string cannot fail.
     for line in &lines {
         let (day, time) = day_and_time(line.event.time);
-        if day != today {
+        if day != current_day {
             let _ = writeln!(text, "{day}, UTC");
-            today = day;
+            current_day = day;
         }
         let _ = writeln!(text, "{time}  {}", line.text());
     }

@@ -1,4 +1,5 @@
-//! `vltava master-keys`: makes, wraps and checks master keys.
+//! `vltava master-keys`: makes, wraps and checks the master keys with which topics are encrypted.
+//! To *wrap* a key is to have HashiCorp Vault encrypt it, so that the key file alone is of no use.
 //!
 //! No wrapped key is printed or written before Vault has unwrapped it again.
 
@@ -38,18 +39,21 @@ fn settings(parsed: &Parsed) -> Result<Settings, String> {
 
 /// Prints a new random key as a line for the key file.
 async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    if !name.chars().all(is_plain) || master_key(name).is_none() {
+    let is_plain =
+        name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    if !is_plain || master_key(name).is_none() {
         return Err(Failure::misread(
             "a name has letters, digits, '.', '_' and '-', and is not none",
         ));
     }
+
     let key = [random::entropy(), random::entropy()].concat();
     let text = if parsed.has("wrap") {
         wrap(&settings(parsed).map_err(Failure::new)?, &key).await.map_err(Failure::new)?
     } else {
         STANDARD.encode(key)
     };
+
     let mut out = std::io::stdout().lock();
     let written = writeln!(out, "{name} = {text}").and_then(|()| out.flush());
     written.map(|()| 0).map_err(|error| Failure::new(format!("cannot write the key: {error}")))
@@ -83,10 +87,8 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
         text.push_str(&format!(" = {wrapped}\n"));
     }
 
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to);
-    let written =
-        file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
-    written.map_err(|error| Failure::new(format!("cannot create {to}: {error}")))?;
+    create_private_file(to, &text)
+        .map_err(|error| Failure::new(format!("cannot create {to}: {error}")))?;
 
     if open(to, || Ok(settings.clone())).map_err(Failure::new)?.all_keys() != keys {
         return Err(Failure::new(format!("{to} does not give the keys of {from}: do not use it")));
@@ -95,10 +97,18 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
     Ok(0)
 }
 
+/// Writes and syncs a new file that only its owner may read. Fails if the file exists.
+fn create_private_file(path: &str, text: &str) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
 /// Prints the state of each key in the file. Fails if Vault does not unwrap one of them.
 fn check(path: &str, parsed: &Parsed) -> Result<i32, Failure> {
     let file = open(path, || settings(parsed)).map_err(Failure::new)?;
     let wrapped = MasterKeys::of(file.clone()).wrapped();
+
     for name in file.all_keys().keys() {
         let state = match wrapped.iter().find(|key| key.name == *name) {
             None => "not wrapped".to_owned(),

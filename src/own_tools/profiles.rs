@@ -162,14 +162,19 @@ fn quote_for_jaas(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// The client properties that the options stand for.
+/// Returns the client properties that the options of `create` stand for, such as `--tls` and `--user`.
 fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties, Failure> {
     let mut properties = Properties::new();
     let mut set = |key: &str, value: &str| properties.push((key.to_owned(), value.to_owned()));
     set(BROKERS, &guesses::with_ports(brokers));
+
     let has_tls = parsed.has("tls") || parsed.has("ca");
-    let login = if parsed.has("user") { "SASL_" } else { "" };
-    set("security.protocol", &format!("{login}{}", if has_tls { "SSL" } else { "PLAINTEXT" }));
+    let sasl_prefix = if parsed.has("user") { "SASL_" } else { "" };
+    set(
+        "security.protocol",
+        &format!("{sasl_prefix}{}", if has_tls { "SSL" } else { "PLAINTEXT" }),
+    );
+
     if let Some(file) = parsed.value("ca").map(Path::new) {
         let absolute = file.canonicalize().map_err(|error| user_file::refusal(file, &error))?;
         set("ssl.truststore.type", "PEM");
@@ -194,12 +199,13 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
     }
 
     // `--set` overrides what the other options have chosen.
-    let more =
+    let overrides =
         tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
-    properties.retain(|(key, _)| property(&more, key).is_none());
-    properties.extend(more);
+    properties.retain(|(key, _)| property(&overrides, key).is_none());
+    properties.extend(overrides);
+
+    // A profile is used from any folder, so make the paths of stores absolute.
     for (key, file) in &mut properties {
-        // A profile is used from any folder.
         if key.ends_with(".location")
             && Path::new(file).exists()
             && let Ok(path) = std::path::absolute(&file)
@@ -227,7 +233,9 @@ fn stores_for_registry(properties: &Properties) -> Properties {
             continue;
         }
         let settings = properties.iter().filter(|(key, _)| key.starts_with(store));
-        added.extend(settings.map(|(key, value)| (for_registry(key), value.clone())));
+        for (key, value) in settings {
+            added.push((for_registry(key), value.clone()));
+        }
     }
     added
 }
@@ -239,7 +247,7 @@ async fn test(name: &str) -> Result<(), Failure> {
         let mut cluster =
             tool::cluster(brokers, &profile.properties, "profiles")?.within(ANSWER_MAX);
         let metadata = cluster.metadata(None, false).await?;
-        // The first address only leads to those that the brokers advertise.
+        // The bootstrap address can work while those that the brokers advertise do not.
         for broker in &metadata.brokers {
             cluster.node(broker.node_id).await.map_err(|error| {
                 let why = format!("broker {} cannot be reached: {error}", broker.node_id);

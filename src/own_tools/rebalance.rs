@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::brokers::report::{self, Cost, Load};
+use super::brokers::report::{self, Cost};
 use super::brokers::{look, moving};
 use super::command::{self, FAILED, Failure, counted, list};
 use super::units;
@@ -11,7 +11,6 @@ use vltava_planner::factors;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::text::did_you_mean;
-use vltava_protocol::types::NodeId;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::replicas::REBALANCE as TOOL;
 use vltava_tools::{say, tool};
@@ -28,7 +27,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 /// Plans the moves and prints them, and with `--execute` carries them out. `--cancel` and `--wait`
-/// act on the moves that are under way.
+/// act on the moves that are under way. Returns the exit code.
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let onto = command::ids(parsed, "add")?;
     let off = command::ids(parsed, "remove")?;
@@ -50,12 +49,12 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     // answers.
     cluster.any().await?;
     if parsed.has("cancel") {
-        let (count, kept) = moving::cancel(cluster).await?;
+        let (count, still_moving) = moving::cancel(cluster).await?;
         say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
-        for place in &kept {
-            say(&format!("{place} keeps moving: too few of its former replicas are in sync\n"));
+        for partition in &still_moving {
+            say(&format!("{partition} keeps moving: too few of its former replicas are in sync\n"));
         }
-        return Ok(if kept.is_empty() { 0 } else { FAILED });
+        return Ok(if still_moving.is_empty() { 0 } else { FAILED });
     }
     if parsed.has("wait") && !parsed.has("execute") {
         moving::follow(cluster).await?;
@@ -81,13 +80,18 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         say(&text(&layout, &plan, rate));
     }
 
+    // Stuck partitions are those that must leave a broker, and cannot.
     let code = if plan.stuck.is_empty() { 0 } else { FAILED };
-    if plan.targets.is_empty() || !parsed.has("execute") {
-        if !plan.targets.is_empty() && !parsed.has("json") {
+    if plan.targets.is_empty() {
+        return Ok(code);
+    }
+    if !parsed.has("execute") {
+        if !parsed.has("json") {
             say("\nnothing has changed yet: --execute carries this out\n");
         }
         return Ok(code);
     }
+
     moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
     moving::elect(cluster, &plan.targets.keys().cloned().collect()).await?;
     if !parsed.has("json") {
@@ -129,11 +133,16 @@ fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
     if let Some(id) = goal.onto.intersection(&goal.off).next() {
         return Err(Failure::misread(format!("broker {id} can be added or removed, not both")));
     }
-    let is_known =
-        |id: &NodeId| layout.brokers.contains_key(id) || layout.hosted(*id).next().is_some();
-    if let Some(id) = goal.off.iter().find(|id| !is_known(id)) {
+
+    // A broker that is not registered may still have replicas.
+    let unknown = goal
+        .off
+        .iter()
+        .find(|id| !layout.brokers.contains_key(id) && layout.hosted(**id).next().is_none());
+    if let Some(id) = unknown {
         return Err(Failure::new(format!("there is no broker {id}")));
     }
+
     let lost = layout.brokers.iter().find(|(id, broker)| !broker.serves && !goal.off.contains(id));
     match lost {
         Some((id, _)) if goal.onto.is_empty() && goal.off.is_empty() => Err(Failure::new(format!(
@@ -141,6 +150,25 @@ fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// Formats a figure before and after a plan.
+fn change(before: String, after: String) -> String {
+    if before == after { before } else { format!("{before} -> {after}") }
+}
+
+/// Formats the load of each broker before and after `plan`.
+fn load_table(layout: &Layout, plan: &Plan) -> String {
+    let mut rows = Vec::new();
+    for (id, (before, after)) in report::loads(layout, &plan.targets) {
+        rows.push(vec![
+            id.to_string(),
+            change(before.replicas.to_string(), after.replicas.to_string()),
+            change(before.leaders.to_string(), after.leaders.to_string()),
+            change(units::size(before.bytes), units::size(after.bytes)),
+        ]);
+    }
+    tool::table(&["Broker", "Replicas", "Leaders", "Size"], &rows)
 }
 
 /// Formats a plan for a person: its cost, the load of each broker before and after, and the first
@@ -159,37 +187,25 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     let time = time.unwrap_or_default();
     let _ = writeln!(text, "to change: {changing}; to move: {moving}, {bytes}{time}\n");
 
-    let change = |before: String, after: String| {
-        if before == after { before } else { format!("{before} -> {after}") }
-    };
-    let row = |(id, (before, after)): (&NodeId, &(Load, Load))| {
-        vec![
-            id.to_string(),
-            change(before.replicas.to_string(), after.replicas.to_string()),
-            change(before.leaders.to_string(), after.leaders.to_string()),
-            change(units::size(before.bytes), units::size(after.bytes)),
-        ]
-    };
-    let loads = report::loads(layout, &plan.targets);
-    let headers = ["Broker", "Replicas", "Leaders", "Size"];
-    text.push_str(&tool::table(&headers, &loads.iter().map(row).collect::<Vec<_>>()));
+    text.push_str(&load_table(layout, plan));
     text.push('\n');
 
-    for (place, replicas) in plan.targets.iter().take(LISTED_MAX) {
-        let before = layout.partitions.get(place).map(|partition| list(&partition.replicas));
-        let _ = writeln!(text, "{place}: {} -> {}", before.unwrap_or_default(), list(replicas));
+    for (name, replicas) in plan.targets.iter().take(LISTED_MAX) {
+        let before = layout.partitions.get(name).map(|partition| list(&partition.replicas));
+        let _ = writeln!(text, "{name}: {} -> {}", before.unwrap_or_default(), list(replicas));
     }
     if plan.targets.len() > LISTED_MAX {
         let _ = writeln!(text, "and {} more: --json has all", plan.targets.len() - LISTED_MAX);
     }
-    for place in plan.stuck.iter().take(LISTED_MAX) {
-        let partition = layout.partitions.get(place);
+
+    for name in plan.stuck.iter().take(LISTED_MAX) {
+        let partition = layout.partitions.get(name);
         let why = if partition.is_some_and(|partition| partition.leader.is_none()) {
-            format!("it has no leader to copy from: see 'vltava why leader {place}'")
+            format!("it has no leader to copy from: see 'vltava why leader {name}'")
         } else {
             NO_TAKER.to_owned()
         };
-        let _ = writeln!(text, "{place} cannot leave: {why}");
+        let _ = writeln!(text, "{name} cannot leave: {why}");
     }
     text
 }

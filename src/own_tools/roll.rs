@@ -1,4 +1,7 @@
 //! `vltava roll`: restarts the nodes of a cluster one after the other, and stops at the first problem.
+//!
+//! `--restart` is the template of a shell command that restarts one node. *Harm* is what would not
+//! work while a node is stopped, such as a partition with a single replica.
 
 use std::time::Instant;
 
@@ -22,7 +25,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, roll)
 }
 
-/// Checks the command and the cluster, and then restarts the nodes one by one.
+/// Checks the command and the cluster, and then restarts the nodes one by one. Returns the exit code.
 async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let time_limit = rolling::time_limit(parsed)?;
     // Refuse wrong ids before the cluster is asked.
@@ -40,23 +43,24 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Err(Failure::new("no controller is active, and nothing was restarted"));
     }
     let layout = layout_of(&seen);
-    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    let mut remaining = rolling::members(parsed, cluster, &layout).await?;
     // Every command is checked before the first restart.
-    for member in &left {
+    for member in &remaining {
         order::command(template, member).map_err(Failure::misread)?;
     }
-    let harm = Harm::assess(&seen, &layout, &left);
+    let harm = Harm::assess(&seen, &layout, &remaining);
     if parsed.has("dry-run") {
-        return Ok(rehearse(parsed, &seen, left, &harm));
+        return Ok(rehearse(parsed, &seen, remaining, &harm));
     }
 
     let accepts_harm = parsed.has("accept-harm");
     harm.refuse_unless(accepts_harm)?;
     let mut watcher = Watcher { cluster, controllers: None, time_limit };
     let mut done = Vec::new();
-    let surprise =
-        restart_all(&mut watcher, template, accepts_harm, &mut left, &mut done).await.err();
-    Ok(Outcome { verb: "restarted", done: &done, left: &left, surprise }.print(parsed.has("json")))
+    let result = restart_all(&mut watcher, template, accepts_harm, &mut remaining, &mut done).await;
+    let outcome =
+        Outcome { verb: "restarted", done: &done, left: &remaining, surprise: result.err() };
+    Ok(outcome.print(parsed.has("json")))
 }
 
 /// For `--dry-run`: prints the order of the nodes, and whether a real roll would begin. Returns the
@@ -93,6 +97,7 @@ async fn restart_all(
 ) -> Result<(), String> {
     loop {
         let seen = watcher.await_healthy().await?;
+        // The active controller goes last, and may have changed.
         let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
         let member = &left[index];
 

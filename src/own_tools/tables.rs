@@ -1,4 +1,8 @@
 //! `vltava tables`: the Iceberg tables of a cluster, and the changes that an operator can make to one.
+//!
+//! A topic with `iceberg.mode` is also written to an Apache Iceberg table, by one broker, the table's
+//! *writer*. The cluster's catalog has an [`Entry`] for each table. An [`Order`] asks a broker to erase
+//! rows, set properties or move the table. Without `--execute` a change is only described.
 
 use std::time::Duration;
 
@@ -59,7 +63,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
-/// Builds the task of `--erase`. The values come from a file, one in each line.
+/// Builds the task of `--erase`, which removes the rows that have certain values in the columns of
+/// `--column`. The values come from a file, one in each line.
 fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     let file = match parsed.value("values") {
         Some(file) if parsed.has("column") => file,
@@ -73,10 +78,12 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
         .ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
 
     let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
-    // Spreadsheets add quotes, and a value with blanks or control characters needs them.
-    let values = Vec::from_iter(
-        lines.map(|line| serde_json::from_str(line).unwrap_or_else(|_| line.to_owned())),
-    );
+    // A line that is a JSON string is unquoted: spreadsheets add quotes, and a value with blanks at its
+    // ends or control characters needs them.
+    let mut values: Vec<String> = Vec::new();
+    for line in lines {
+        values.push(serde_json::from_str(line).unwrap_or_else(|_| line.to_owned()));
+    }
     if values.is_empty() || encode(&values).len() > ORDER_BYTES_MAX / 2 {
         return Err(wrong(&format!("it needs values, of at most {} bytes", ORDER_BYTES_MAX / 2)));
     }
@@ -98,13 +105,16 @@ fn properties(parsed: &Parsed) -> Result<Task, Failure> {
 
 /// Sends `task` to the broker that writes the table `name`, and repeats it until that broker reports
 /// the outcome, following the writer if it moves. Any broker can serve a table without a writer.
+/// Unless `executes` is set, the broker only says what it would do. Returns the exit code.
 async fn order(
     cluster: &mut Cluster,
     name: &str,
     task: Task,
     executes: bool,
 ) -> Result<i32, Failure> {
+    // `--alter` without `--set` changes nothing.
     let is_change = !matches!(&task, Task::Set(properties) if properties.is_empty());
+    // Each repetition carries the same id.
     let order = Order { id: Uuid::random().to_string(), executes: executes && is_change, task };
 
     let mut answered_at = Instant::now();
@@ -127,6 +137,7 @@ async fn order(
                 Err(error) if error.code().is_some() && !error.is_retriable() => {
                     return Err(error.into());
                 }
+                // The broker is away, or no longer the writer. Look the writer up again.
                 Err(_) => {}
             }
         }
@@ -152,6 +163,7 @@ fn list(tables: &[Status], as_json: bool) -> i32 {
         }
     }
 
+    // A problem that needs attention outranks a broker that has not answered.
     let has = |severity| problems.clone().any(|problem| problem.severity == severity);
     if has(Severity::Attention) {
         1
@@ -162,21 +174,25 @@ fn list(tables: &[Status], as_json: bool) -> i32 {
     }
 }
 
+/// A number, or a dash if it is unknown.
+fn cell(number: Option<i64>) -> String {
+    number.map_or("-".to_owned(), |number| number.to_string())
+}
+
 fn row(table: &Status) -> Vec<String> {
-    let text = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
     let writer = table.writer.as_ref().filter(|writer| writer.lag.is_some());
     let lacking =
         table.entry.iter().flat_map(|entry| entry.lacking.values()).map(|lack| lack.total);
-    let figure = |read: fn(&Writing) -> Option<i64>| text(writer.and_then(read));
+    let figure = |read: fn(&Writing) -> Option<i64>| cell(writer.and_then(read));
     vec![
-        if table.name.is_empty() { text(None) } else { table.name.clone() },
+        if table.name.is_empty() { cell(None) } else { table.name.clone() },
         table.topic.clone(),
         table.mode.clone(),
-        text(table.broker.map(i64::from)),
+        cell(table.broker.map(i64::from)),
         figure(|writer| writer.rows),
         figure(|writer| writer.lag),
         figure(|writer| Some(writer.rejected.total)),
-        text(writer.map(|writer| writer.missed.total).or(lacking.reduce(i64::saturating_add))),
+        cell(writer.map(|writer| writer.missed.total).or(lacking.reduce(i64::saturating_add))),
     ]
 }
 
@@ -191,11 +207,14 @@ async fn find(
     cluster: &mut Cluster,
     is_meant: impl Fn(&str, &Entry) -> bool,
 ) -> Result<Option<(Entry, Status)>, Failure> {
-    let mut entries = tables::list(cluster)
-        .await?
-        .into_iter()
-        .filter_map(|table| Some((table.entry.clone()?, table)));
-    Ok(entries.find(|(entry, table)| is_meant(&table.name, entry)))
+    for table in tables::list(cluster).await? {
+        if let Some(entry) = table.entry.clone()
+            && is_meant(&table.name, &entry)
+        {
+            return Ok(Some((entry, table)));
+        }
+    }
+    Ok(None)
 }
 
 async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result<i32, Failure> {
@@ -221,6 +240,7 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
     if let Some((entry, _)) = find(cluster, |name, entry| entry.is_external && name == file).await?
     {
         say(&format!("{file} goes on from the last commit in its catalog.\n"));
+        // Forget which commit the writer has made last, so that it accepts the catalog's.
         let after = Entry { claimed: None, ..entry.clone() };
         return change(cluster, file, &entry, Some(&after), executes).await;
     }
@@ -229,15 +249,18 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
         find(cluster, |_, entry| !entry.is_external && file.starts_with(&entry.folder)).await?;
     let why = "this is neither a file of a table in the cluster's catalog, nor the name of a table in another";
     let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
-    let present = entry.metadata.as_deref().unwrap_or("none");
+    let current_file = entry.metadata.as_deref().unwrap_or("none");
     // An earlier file would take rows out of the table, as when this command is given again later.
-    if version_in(file) < version_in(present) {
+    if version_in(file) < version_in(current_file) {
         return Err(Failure::new(format!(
-            "{} has a later metadata file already: {present}",
+            "{} has a later metadata file already: {current_file}",
             table.name
         )));
     }
-    say(&format!("{} goes on from {file}.\nIts metadata file so far is {present}.\n", table.name));
+    say(&format!(
+        "{} goes on from {file}.\nIts metadata file so far is {current_file}.\n",
+        table.name
+    ));
     let after = Entry { metadata: Some(file.to_owned()), ..entry.clone() };
     change(cluster, &table.name, &entry, Some(&after), executes).await
 }

@@ -1,4 +1,5 @@
-//! `vltava tenants`: what each tenant uses, beside its limits.
+//! `vltava tenants`: what each tenant uses, beside its limits. A tenant is a prefix of topic names with
+//! limits on partitions, and on disk space per broker.
 
 use std::collections::BTreeMap;
 
@@ -36,22 +37,26 @@ pub(crate) fn run(args: &[String]) -> i32 {
     })
 }
 
+fn with_limit(used: String, limit: Option<String>) -> String {
+    match limit {
+        Some(limit) => format!("{used} of {limit}"),
+        None => used,
+    }
+}
+
 /// Formats a row for each tenant, with its figures from the broker on which it uses the most disk.
 fn text(brokers: &BTreeMap<NodeId, Vec<Tenant>>) -> String {
     let mut fullest = Vec::new();
     for (id, tenants) in brokers {
         fullest.extend(tenants.iter().map(|tenant| (id, tenant)));
     }
+    // Keep each tenant's entry with the most bytes.
     fullest.sort_by_key(|(_, tenant)| (&tenant.prefix, std::cmp::Reverse(tenant.bytes)));
     fullest.dedup_by_key(|(_, tenant)| tenant.prefix.clone());
     if fullest.is_empty() {
         return "No tenant that this user may see has limits.\n".to_owned();
     }
 
-    let with_limit = |used: String, limit: Option<String>| match limit {
-        Some(limit) => format!("{used} of {limit}"),
-        None => used,
-    };
     let rows = Vec::from_iter(fullest.into_iter().map(|(id, tenant)| {
         vec![
             tenant.prefix.clone(),

@@ -1,5 +1,9 @@
 //! `vltava undo`: lists destructive changes, called acts, takes some back, or erases deleted records
 //! for good.
+//!
+//! For a window of time after a deletion, brokers keep the deleted records, offsets and ACLs. A
+//! [`Survey`] asks them what they have, an [`Entry`] is one act in the list, and a [`Plan`] has the steps
+//! that take it back, and *doubts*, which are warnings. A *purge* erases what is kept of a topic.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,16 +23,19 @@ use vltava_tools::{complain, say};
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
+        // The arguments name the acts to take back.
         match (parsed.arguments.as_slice(), parsed.has("purge"), parsed.value("topic")) {
             ([], true, Some(topic)) => {
                 allow_only(parsed, &["execute", "topic"])?;
                 purge(cluster, topic, parsed.has("execute")).await
             }
+            // Without an act, it lists them.
             ([], false, _) if !parsed.has("deleted-topics") => {
                 allow_only(parsed, &["json", "list"])?;
                 list(&Survey::take(cluster, None).await.map_err(failure)?, parsed.has("json"));
                 Ok(0)
             }
+            // Only a single act can be given other names.
             ([_], false, _) => {
                 allow_only(parsed, &["as", "namesake-as", "force", "execute"])?;
                 take_back(cluster, parsed).await
@@ -84,6 +91,7 @@ fn list(survey: &Survey, as_json: bool) {
         ));
     }
 
+    // A window of 0 means that undo is switched off.
     if window_ms == 0 {
         say_line("Nothing is kept. To keep what is deleted for six hours:");
         say_line(&format!(
@@ -102,6 +110,7 @@ fn list(survey: &Survey, as_json: bool) {
 fn chosen(listed: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
     let mut matches =
         Vec::from_iter(parsed.arguments.iter().map(|wanted| Entry::find(listed, wanted)));
+    // `--deleted-topics` adds the deletion of each topic whose name matches.
     if let Some(text) = parsed.value("deleted-topics") {
         let pattern = IncludeList::new(text).map_err(|thrown| Failure::misread(thrown.message))?;
         let deleted =
@@ -123,13 +132,15 @@ fn chosen(listed: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
     Ok(entries.into_iter().cloned().collect())
 }
 
-/// The acts that the command line names, each with its plan, or the reason why it has none.
+/// Returns the acts that the command line names, each with its plan, or the reason why it has none.
+/// Plans again, until the cluster's deadline, while one of the reasons may pass.
 async fn plan(
     cluster: &mut Cluster,
     parsed: &Parsed,
 ) -> Result<Vec<(Entry, Result<Plan, ClientError>)>, Failure> {
-    let named = |option| parsed.value(option).map(str::to_owned);
-    let names = Names { records: named("as"), namesake: named("namesake-as") };
+    let [records, namesake] =
+        ["as", "namesake-as"].map(|option| parsed.value(option).map(str::to_owned));
+    let names = Names { records, namesake };
     let mut pause = Pause::until(cluster.deadline());
     loop {
         let survey = cluster
@@ -150,15 +161,29 @@ async fn plan(
     }
 }
 
+/// Prints the steps that undo an act, the ACLs that they create, and the warnings.
+fn print_plan(entry: &Entry, plan: &Plan) {
+    say_line(&format!("Undo {}: {}", entry.id, entry.what));
+    for step in &plan.lines {
+        say_line(&format!("  {step}"));
+    }
+    for acl in plan.acls() {
+        say_line(&format!("    {}", in_words(acl)));
+    }
+    for doubt in &plan.doubts {
+        say_line(&format!("  Warning: {doubt}."));
+    }
+}
+
 /// Prints the plan for each act that the command line names, and with `--execute` carries the plans
 /// out. Warnings, and acts that cannot be undone, must be accepted with `--force`.
 async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failure> {
     let planned = plan(cluster, parsed).await?;
-    let count = planned.len();
+    let act_count = planned.len();
     let mut plans = Vec::new();
     for (entry, plan) in planned {
         match plan {
-            Err(error) if count == 1 => return Err(failure(error)),
+            Err(error) if act_count == 1 => return Err(failure(error)),
             Err(error) => say_line(&format!(
                 "Cannot undo {}: {}: {}",
                 entry.id,
@@ -166,22 +191,14 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
                 undo::reason(&error)
             )),
             Ok(plan) => {
-                say_line(&format!("Undo {}: {}", entry.id, entry.what));
-                for step in &plan.lines {
-                    say_line(&format!("  {step}"));
-                }
-                for acl in plan.acls() {
-                    say_line(&format!("    {}", in_words(acl)));
-                }
-                for doubt in &plan.doubts {
-                    say_line(&format!("  Warning: {doubt}."));
-                }
+                print_plan(&entry, &plan);
                 plans.push((entry, plan));
             }
         }
     }
 
-    let has_warnings = plans.len() < count || plans.iter().any(|(_, plan)| !plan.doubts.is_empty());
+    let has_warnings =
+        plans.len() < act_count || plans.iter().any(|(_, plan)| !plan.doubts.is_empty());
     if !has_warnings && plans.iter().all(|(_, plan)| plan.lines.is_empty()) {
         say_line("Nothing is left to undo.");
         return Ok(0);
@@ -193,7 +210,8 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
             "--execute does"
         };
         say_line(&format!("Nothing has changed. {options} this."));
-        return Ok(if parsed.has("execute") || plans.len() < count { FAILED } else { 0 });
+        // A preview succeeds if all acts have a plan. An `--execute` that is refused fails.
+        return Ok(if parsed.has("execute") || plans.len() < act_count { FAILED } else { 0 });
     }
 
     let mut done = 0;
@@ -205,12 +223,12 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
                 }
                 done += 1;
             }
-            Err(error) if count == 1 => return Err(failure(error)),
+            Err(error) if act_count == 1 => return Err(failure(error)),
             Err(error) => say_line(&format!("Not done: {}: {}", entry.what, undo::reason(&error))),
         }
     }
-    if done < count {
-        return Err(Failure::new(format!("only {done} of {count} acts are undone")));
+    if done < act_count {
+        return Err(Failure::new(format!("only {done} of {act_count} acts are undone")));
     }
     say_line("Done.");
     Ok(0)
@@ -221,6 +239,7 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
 async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32, Failure> {
     let survey = Survey::take(cluster, Some(topic)).await.map_err(failure)?;
     say_line(&format!("Erase for good all that was deleted from {topic}, or set aside:"));
+    // The places that have records, the brokers that could not be asked, and an Iceberg table.
     for trace in survey.traces().iter().chain(&survey.gaps).chain(&survey.in_table()) {
         say_line(&format!("  {trace}"));
     }
@@ -238,13 +257,13 @@ async fn purge(cluster: &mut Cluster, topic: &str, executes: bool) -> Result<i32
         return Ok(0);
     }
 
-    let left = undo::purge(cluster, topic).await.map_err(failure)?;
-    if !left.is_empty() {
+    let unproved = undo::purge(cluster, topic).await.map_err(failure)?;
+    if !unproved.is_empty() {
         let advice =
             "A broker that is down erases its part when it returns. Run this again for the proof.";
         return Err(Failure::new(format!(
             "the purge is not proved:\n  {}\n{advice}",
-            left.join("\n  ")
+            unproved.join("\n  ")
         )));
     }
     if !survey.knows(topic) {

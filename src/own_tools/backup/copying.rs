@@ -1,5 +1,9 @@
 //! Copies the records of one partition into the files of a backup.
 //!
+//! Backups are incremental: each reuses the files of the previous one, and adds files with the new
+//! records. `Place` is the directory or bucket that has them. A *masked* record is one in which the
+//! broker has hidden fields that this user may not read, so a backup of it would lack them.
+//!
 //! A backup file's offset range covers only batches that were fetched, so a later backup fetches all other offsets.
 
 use std::ops::ControlFlow;
@@ -44,7 +48,9 @@ pub(super) struct PartitionBackup<'a> {
 }
 
 impl PartitionBackup<'_> {
-    /// Copies the committed records that the `files` of earlier backups lack, and returns all files.
+    /// Copies the committed records that the `files` of earlier backups lack. Returns the partition's
+    /// entry for the manifest, with both the reused files and the new ones.
+    ///
     /// `saved_end` is the offset up to which the previous backup has read.
     pub(super) async fn copy(
         mut self,
@@ -58,6 +64,8 @@ impl PartitionBackup<'_> {
             self.tell_deleted(saved_end, start);
         }
 
+        // Drop the files whose records the partition has deleted. Reuse the others only if they still
+        // match the partition, and otherwise copy everything again.
         files.retain(|file| file.until > start);
         let mut reader = Reader::new(partition);
         if !self.can_reuse(&mut reader, &files, start..end).await? {
@@ -65,6 +73,7 @@ impl PartitionBackup<'_> {
             reader = Reader::new(partition);
         }
 
+        // `pending` collects the batches for the next file.
         let mut next = files.last().map_or(start, |last| last.until);
         let mut pending = Pending { from: next, ..Pending::default() };
         while next < end {
@@ -80,16 +89,15 @@ impl PartitionBackup<'_> {
                         return Err(masked_refusal(&partition.topic).into());
                     }
                     // A file's range covers only fetched batches, not a gap that the leader reported.
+                    // `is_planted` switches on a deliberate bug, which the simulator must find.
                     if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
                         pending.until = next.min(end);
                     }
                 }
                 Err(error) if is_out_of_range(&error) => {
-                    let first = next_after_gap(
-                        partition,
-                        next,
-                        offset(self.cluster, partition, EARLIEST).await?,
-                    )?;
+                    // Retention may have overtaken the backup. If so, go on at the new log start.
+                    let log_start = offset(self.cluster, partition, EARLIEST).await?;
+                    let first = next_after_gap(partition, next, log_start)?;
                     self.tell_deleted(next, first.min(end));
                     next = first;
                     reader = Reader::new(partition);
@@ -99,7 +107,9 @@ impl PartitionBackup<'_> {
 
             if pending.bytes.len() >= FILE_BYTES || (next >= end && !pending.bytes.is_empty()) {
                 let following = Pending { from: next, ..Pending::default() };
-                files.push(self.store(std::mem::replace(&mut pending, following)).await?);
+                let finished = std::mem::replace(&mut pending, following);
+                files.push(self.store(finished).await?);
+                // Record the file, so that the next backup can reuse it if this one is interrupted.
                 if let Some(progress) = &mut self.progress {
                     progress.add(self.place, self.folder, &files).await;
                 }
@@ -170,6 +180,8 @@ impl PartitionBackup<'_> {
         let Pending { bytes, from, until, last, epoch, is_masked } = pending;
         let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
         let mut bytes = Bytes::from(bytes);
+
+        // The checksum of the last record lets the next backup check that the partition still has it.
         let mut last_crc = None;
         Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
             last_crc = Some(fingerprint(record));
@@ -248,6 +260,7 @@ impl Pending {
                 return ControlFlow::Break(());
             }
 
+            // The first record of another original batch finishes the batch before it.
             if current.as_ref().is_none_or(|(base, _)| *base != header.base_offset) {
                 let codec = header.codec().unwrap_or_default();
                 let builder = BatchBuilder::new().base_offset(record.offset).compression(codec);

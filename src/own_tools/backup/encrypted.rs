@@ -56,9 +56,14 @@ pub(super) fn decrypt(
 ) -> Result<Vec<u8>, Exception> {
     let Some(key) = key_of(file, keys)? else { return Ok(stored) };
     let mut plain = Vec::with_capacity(stored.len());
-    if split(&stored).all(|batch| batch.is_ok_and(|batch| key.decrypt(&batch, &mut plain))) {
-        Ok(plain)
-    } else {
-        Err(Exception::plain(format!("{} is damaged: it cannot be decrypted", file.name)))
+    for batch in split(&stored) {
+        let is_decrypted = batch.is_ok_and(|batch| key.decrypt(&batch, &mut plain));
+        if !is_decrypted {
+            return Err(Exception::plain(format!(
+                "{} is damaged: it cannot be decrypted",
+                file.name
+            )));
+        }
     }
+    Ok(plain)
 }

@@ -56,15 +56,20 @@ pub(super) struct Limits<'a> {
 }
 
 impl<'a> Limits<'a> {
-    /// The limits of `topic`, which was created without its [guards](is_guard), and now has the values `present`.
+    /// Decides which settings must change before the first record of `topic` is restored, and which
+    /// after the last.
+    ///
+    /// `present` are the current settings of the newly created topic. It was created without its
+    /// *guards*, the settings that could make it refuse records, so these are set afterwards.
     pub(super) fn new(
         topic: &'a Topic,
         present: BTreeMap<String, String>,
         keeps_retention: bool,
     ) -> Self {
-        let guards = topic.configs.iter().filter(|(name, _)| is_guard(name));
-        let afterwards =
-            guards.map(|(name, value)| (name.clone(), Some(value.clone()))).collect_map();
+        let mut afterwards = Changes::new();
+        for (name, value) in topic.configs.iter().filter(|(name, _)| is_guard(name)) {
+            afterwards.insert(name.clone(), Some(value.clone()));
+        }
         let mut limits = Self {
             topic,
             keeps_retention,
@@ -74,11 +79,12 @@ impl<'a> Limits<'a> {
             raised: BTreeMap::new(),
         };
 
-        // Where this cluster's defaults keep less than those of the backed-up one, use the latter.
+        // `inherited` has the values that the topic took from its old cluster's defaults. Set them on
+        // the topic where this cluster's default is a lower limit, or another type of timestamp.
         for (name, value) in &topic.inherited {
             let Some(current) = limits.present.get(name) else { continue };
-            if (name == TIMESTAMPS && current != value) || parse_limit(current) < parse_limit(value)
-            {
+            let is_other_timestamp_type = name == TIMESTAMPS && current != value;
+            if is_other_timestamp_type || parse_limit(current) < parse_limit(value) {
                 limits.set(name, value.clone());
             }
         }
@@ -88,12 +94,14 @@ impl<'a> Limits<'a> {
             limits.override_during_restore(TIMESTAMPS, "CreateTime".to_owned());
         }
 
+        // The largest partition must fit into `retention.bytes`.
         let sizes = topic
             .partitions
             .iter()
             .map(|partition| partition.files.iter().map(|file| file.bytes).sum());
         let largest: u64 = sizes.max().unwrap_or(0);
-        limits.raise_retention(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), 0);
+        let margin = 0;
+        limits.raise_retention(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), margin);
         limits
     }
 
@@ -124,7 +132,7 @@ impl<'a> Limits<'a> {
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
         self.raised.iter().map(|(name, former)| {
             let topic = &self.topic.name;
-let value = self.present.get(*name).map_or("", |value| value);
+            let value = self.present.get(*name).map_or("", |value| value);
             format!(
                 "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
                  back: vltava configs --alter --topic {topic} --add-config {name}={former}{}",
@@ -181,8 +189,10 @@ pub(super) async fn present(
     let values = at_leader(cluster, partition, async |_, leader| {
         let request = settings::describe_request(TOPIC, [&partition.topic], Scope::All);
         let configs = settings::described(leader.ask(&request).await?)?;
-        let values = configs.into_iter().filter_map(|config| Some((config.name, config.value?)));
-        let values = values.collect_map();
+        let values = configs
+            .into_iter()
+            .filter_map(|config| Some((config.name, config.value?)))
+            .collect_map();
         match awaited.iter().find(|(name, value)| values.get(*name) != value.as_ref()) {
             None => Ok(values),
             Some((name, _)) => {

@@ -1,5 +1,8 @@
-//! Makes sure that a restored topic stays masked. Its setting only names tags, so the registry must
-//! also have the schemas that put these tags on fields.
+//! Makes sure that a restored topic stays masked.
+//!
+//! Brokers can *mask* fields of a topic's records, which hides them from readers without a
+//! permission. The topic's setting only names tags, and schemas in the registry put these tags on
+//! fields. So a topic that is restored without its schemas could show the fields to every reader.
 
 use std::ops::ControlFlow;
 
@@ -84,7 +87,28 @@ pub(super) async fn fingerprints(
     if masked.is_empty() {
         return Ok(None);
     }
-    Ok(Some(registry(cluster).await?.fingerprints(&|subject| is_needed(&masked, subject))))
+    let state = registry(cluster).await?;
+    Ok(Some(state.fingerprints(&|subject| is_needed(&masked, subject))))
+}
+
+/// Reads the registry from the backup of its topic `name`. Returns `None` if the backup lacks it.
+async fn saved_registry(
+    place: &Place,
+    manifest: &Manifest,
+    name: &str,
+    wanted: &Wanted,
+) -> Result<Option<State>, Exception> {
+    let stored = manifest.topics.iter().find(|topic| topic.name == name);
+    let Some(partition) = stored.and_then(|topic| topic.partitions.first()) else {
+        return Ok(None);
+    };
+
+    let mut state = State::default();
+    for file in &partition.files {
+        let bytes = load(place, file, wanted).await?;
+        apply(&mut state, &Chunk::new(TopicPartition::new(name, 0), partition.start, bytes))?;
+    }
+    Ok(Some(state))
 }
 
 /// Fails unless, after the restore, the cluster will have all schemas that define the masks of
@@ -100,7 +124,7 @@ pub(super) async fn check(
         return Ok(());
     }
     let masked: Vec<_> = topics.iter().copied().filter(|topic| is_masked(topic)).collect();
-    let Some(first) = masked.first() else { return Ok(()) };
+    let Some(first_masked) = masked.first() else { return Ok(()) };
     let name = registry_topic(cluster).await;
     let refusal = |topic: &Topic, why: String| {
         Exception::plain(format!(
@@ -110,24 +134,19 @@ pub(super) async fn check(
         ))
     };
 
-    // Read the registry as the backup has it, if it has it.
-    let mut saved = None;
-    let stored = manifest.topics.iter().find(|topic| topic.name == name);
-    if let Some(partition) = stored.and_then(|topic| topic.partitions.first()) {
-        let state = saved.insert(State::default());
-        for file in &partition.files {
-            let bytes = load(place, file, wanted).await?;
-            apply(state, &Chunk::new(TopicPartition::new(&name, 0), partition.start, bytes))?;
-        }
-    }
+    let saved = saved_registry(place, manifest, &name, wanted).await?;
 
-    let needed = manifest
-        .schemas
-        .clone()
-        .or_else(|| {
-            saved.as_ref().map(|state| state.fingerprints(&|subject| is_needed(&masked, subject)))
-        })
-        .ok_or_else(|| refusal(first, "the backup does not say which schemas it had".to_owned()))?;
+    // The needed schemas are those that the manifest lists, or else those in the backup's registry.
+    let needed = match (&manifest.schemas, &saved) {
+        (Some(listed), _) => listed.clone(),
+        (None, Some(state)) => state.fingerprints(&|subject| is_needed(&masked, subject)),
+        (None, None) => {
+            return Err(refusal(
+                first_masked,
+                "the backup does not say which schemas it had".to_owned(),
+            ));
+        }
+    };
 
     // Compare with the registry that the cluster will have: the restored one, or else its own.
     let restores_registry = topics.iter().any(|topic| topic.name == name);
@@ -135,8 +154,10 @@ pub(super) async fn check(
         Some(restored) if restores_registry => restored,
         _ => registry(cluster)
             .await
-            .map_err(|error| refusal(first, format!("{name} cannot be read: {error}")))?,
+            .map_err(|error| refusal(first_masked, format!("{name} cannot be read: {error}")))?,
     };
+
+    // The manifest may list subjects for topics that are not being restored. Those do not matter.
     for (subject, lines) in state.lacking(needed) {
         if let Some(topic) = masked.iter().find(|topic| is_needed(&[topic], &subject))
             && let Some(line) = lines.first()

@@ -70,8 +70,7 @@ async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
     order.allows_masked = parsed.has("allow-masked");
 
-    let mut tell = |line: String| say(&format!("{line}\n"));
-    let saved = save::save(&mut cluster, place, &order, &mut tell).await?;
+    let saved = save::save(&mut cluster, place, &order, &mut print_line).await?;
     say(&format!("{}: {}\n", order.name, summary(&saved.manifest)));
 
     for topic in &saved.manifest.topics {
@@ -125,6 +124,9 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
     let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;
     let manifest = place.manifest(parsed.value("backup")).await?;
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
-    let tell = |line: String| say(&format!("{line}\n"));
-    restore::restore(&mut cluster, &place, &manifest, &wanted, tell).await
+    restore::restore(&mut cluster, &place, &manifest, &wanted, print_line).await
+}
+
+fn print_line(line: String) {
+    say(&format!("{line}\n"));
 }

@@ -67,14 +67,17 @@ impl<'a> Reader<'a> {
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
         let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
+        // Use the leader epoch only with a version that can detect a diverging log.
         let epoch = if version == VERSION_MAX { cluster.leader_epoch(self.at) } else { NONE };
         let mut request = self.request(from, bytes_max, epoch);
+        // Ask the leader to say where the gap ends, should it have no records at `from`.
         gap::ask(&mut request, version);
 
         let mut partitions = fetch::partitions(connection.send(&request, version).await?)?;
         // A throttled client gets a response without partitions.
-        let mut response = partitions.pop().ok_or_else(|| self.held_back(from))?;
+        let mut response = partitions.pop().ok_or_else(|| self.no_records_error(from))?;
         ClientError::check(response.error_code, None)?;
+        // The new leader lacks records that were read from the previous one.
         if response.diverging_epoch.end_offset >= 0 {
             return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
         }
@@ -82,19 +85,21 @@ impl<'a> Reader<'a> {
         let records = response.records.take().unwrap_or_default();
         let end = response.last_stable_offset;
         if records.is_empty() {
+            // `is_planted` switches on a deliberate bug, which the simulator must find.
             let next = if faults::is_planted("backup-skips-empty-answer") {
                 end
             } else {
                 gap::next_offset(connection, self.at, from..end, &response).await?
             };
             if next <= from {
-                return Err(self.held_back(from));
+                return Err(self.no_records_error(from));
             }
             self.last = None;
             let chunk = Chunk::new(self.at.clone(), next, records);
             return Ok(Fetched { chunk, first: None, has_holes: true, end });
         }
 
+        // The response may end with a truncated batch, which is ignored.
         let mut next = from;
         let mut has_holes = false;
         let mut first = None;
@@ -113,7 +118,7 @@ impl<'a> Reader<'a> {
         if chunk.end()? > from {
             Ok(Fetched { chunk, first, has_holes, end })
         } else {
-            Err(self.held_back(from))
+            Err(self.no_records_error(from))
         }
     }
 
@@ -133,7 +138,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The retriable error for a fetch that returned no records.
-    fn held_back(&self, from: Offset) -> ClientError {
+    fn no_records_error(&self, from: Offset) -> ClientError {
         let why = format!("the leader of {} sends no records from offset {from} on", self.at);
         ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why))
     }

@@ -2,6 +2,9 @@
 //!
 //! A record may get another offset than it had: a topic begins at 0 again, and gaps that transactions, compaction or
 //! retention had left are closed. [`Moved`] knows the new offset for each old one, which the groups need.
+//!
+//! `Place` is the directory or bucket with the backups, and a [`Manifest`] describes one backup. A
+//! *guard* is a topic setting that could make the topic refuse old records, and so is set after them.
 
 use std::collections::BTreeMap;
 
@@ -67,31 +70,37 @@ pub(super) async fn restore(
 ) -> Result<(), Exception> {
     let topics = choose(manifest, wanted)?;
     let is_whole = wanted.topics.is_none();
+    // Restore nothing if fields that a topic hides from some readers would become visible.
     Box::pin(masks::check(cluster, place, manifest, &topics, wanted)).await?;
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
     let acls_created = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
 
-    let mut moved = BTreeMap::new();
-    let mut unguarded = 0;
+    let mut new_offsets = BTreeMap::new();
+    let mut failed_topics = 0;
     for topic in topics {
-        let filled = restore_records(cluster, place, topic, wanted, &mut moved, &mut tell).await;
-        let afterwards = filled.map_err(unfinished)?;
-        if let Err(error) = limits::alter(cluster, &topic.name, &afterwards).await {
-            tell(format!("{}: {} cannot be set: {error}", topic.name, limits::text(&afterwards)));
-            unguarded += 1;
+        let filled =
+            restore_records(cluster, place, topic, wanted, &mut new_offsets, &mut tell).await;
+        let final_settings = filled.map_err(unfinished)?;
+        if let Err(error) = limits::alter(cluster, &topic.name, &final_settings).await {
+            tell(format!(
+                "{}: {} cannot be set: {error}",
+                topic.name,
+                limits::text(&final_settings)
+            ));
+            failed_topics += 1;
         }
     }
 
-    let mut refused = 0;
+    let mut failed_groups = 0;
     for (group, positions) in &manifest.groups {
-        match commit(cluster, group, positions, &moved).await {
+        match commit(cluster, group, positions, &new_offsets).await {
             Ok(true) => tell(format!("{group}: committed offsets")),
             Ok(false) => {}
             // The group may have members already. Continue with the other groups.
             Err(error) => {
                 tell(format!("{group}: its offsets cannot be committed: {error}"));
-                refused += 1;
+                failed_groups += 1;
             }
         }
     }
@@ -101,9 +110,11 @@ pub(super) async fn restore(
         set_quotas(cluster, manifest).await?;
     }
 
-    let lacks =
-        [(refused, "groups have no committed offsets"), (unguarded, "topics lack settings")];
-    let lacks: Vec<_> = lacks
+    let failures = [
+        (failed_groups, "groups have no committed offsets"),
+        (failed_topics, "topics lack settings"),
+    ];
+    let lacks: Vec<_> = failures
         .iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, words)| format!("{count} {words}"))
@@ -137,7 +148,8 @@ fn choose<'a>(manifest: &'a Manifest, wanted: &Wanted) -> Result<Vec<&'a Topic>,
     }
 }
 
-/// Restores the records of a topic. Returns the setting changes that must be applied afterwards.
+/// Writes the records of a topic, checks them, and adds each partition's mapping from old to new
+/// offsets to `moved`. Returns the setting changes that must be applied afterwards.
 async fn restore_records(
     cluster: &mut Cluster,
     place: &Place,
@@ -147,10 +159,11 @@ async fn restore_records(
     tell: &mut impl FnMut(String),
 ) -> Result<Changes, Exception> {
     let name = &topic.name;
+    let first_partition = TopicPartition::new(name, 0);
     let present =
-        limits::present(cluster, &TopicPartition::new(name, 0), &Changes::new()).await.map_err(
-            |error| Exception::plain(format!("the settings of {name} cannot be read: {error}")),
-        )?;
+        limits::present(cluster, &first_partition, &Changes::new()).await.map_err(|error| {
+            Exception::plain(format!("the settings of {name} cannot be read: {error}"))
+        })?;
     let limits = Limits::new(topic, present, wanted.keeps_retention);
     let mut writer = Writer { cluster, place, topic, wanted, limits };
 
@@ -159,25 +172,24 @@ async fn restore_records(
     for (partition, saved) in (0..).zip(&topic.partitions) {
         let topic_partition = TopicPartition::new(name, partition);
         let written = writer.write(&topic_partition, saved).await?;
+        // The new offsets start at 0 and have no gaps, so the next offset is the number of records.
         records += written.next;
         report_possible_holes(topic, saved, &topic_partition, tell);
         moved.insert(topic_partition, written);
     }
 
+    // Check again at the end: retention or an election may have taken records in the meantime.
     for partition in (0..).take(topic.partitions.len()) {
         let topic_partition = TopicPartition::new(name, partition);
-        writer
-            .check_offsets(
-                &topic_partition,
-                moved.get(&topic_partition).map_or(0, |written| written.next),
-            )
-            .await?;
+        let end = moved.get(&topic_partition).map_or(0, |written| written.next);
+        writer.check_offsets(&topic_partition, end).await?;
     }
 
     tell(format!("{name}: {} partitions, {records} records", topic.partitions.len()));
     if topic.files().any(|file| file.is_masked) {
         tell(format!("{name}: records of the backup lack fields that were masked"));
     }
+    // This setting would also write the topic's records to an Iceberg table.
     if tables::mode_in(&topic.configs).is_some() {
         tell(format!("{name}: {} is not restored; set it to begin a new table", tables::MODE));
     }
@@ -229,13 +241,14 @@ async fn create_missing(
     create(cluster, &missing, replication_factor).await
 }
 
-/// Creates all topics without their [guards](is_guard), or none if one of them exists.
+/// Creates the topics without their [guards](is_guard). Creates none if the cluster would refuse one,
+/// for example because it exists. `replication_factor` overrides that of the backup.
 pub(super) async fn create(
     cluster: &mut Cluster,
     topics: &[&Topic],
     replication_factor: Option<i16>,
 ) -> Result<(), Exception> {
-    // The first pass only validates the topics, before any is created.
+    // The first pass only validates the topics, with all their settings, before any is created.
     for validate_only in [true, false] {
         for topics in split_into_requests(topics) {
             let topics = topics.into_iter().map(|topic| {
@@ -248,6 +261,7 @@ pub(super) async fn create(
             for topic in cluster.ask(&request).await?.topics {
                 let created = ClientError::check(topic.error_code, topic.error_message)
                     .map_err(|error| not_created(&topic.name, &error.to_string()));
+                // In the second pass some topics may exist already, and the error must say so.
                 if validate_only { created? } else { created.map_err(unfinished)? }
             }
         }
@@ -289,29 +303,30 @@ fn split_into_requests<'a>(topics: &[&'a Topic]) -> Vec<Vec<&'a Topic>> {
 /// Describes a saved topic for CreateTopics, with its settings adapted to the new cluster.
 fn creatable(topic: &Topic, replication_factor: Option<i16>) -> CreatableTopic {
     let factor = replication_factor.unwrap_or(topic.replication_factor);
-    let adapt_config = |(name, value): (&String, &String)| {
-        let number = value.parse::<i64>().ok();
-        let value = match name.as_str() {
-            // A topic with fewer replicas than this setting could not be written to.
-            "min.insync.replicas" if number > Some(i64::from(factor)) => factor.to_string(),
-            "segment.bytes" if number.is_some_and(|bytes| bytes < SEGMENT_BYTES_MIN) => {
-                SEGMENT_BYTES_MIN.to_string()
-            }
-            _ => value.clone(),
-        };
-        (name.clone(), value)
-    };
 
-    // A table would copy the records out of the cluster once more, which a trial restore must not do.
+    // Leave out the settings that Kafka 4 refuses, and those for an Iceberg table: a table would copy
+    // the records out of the cluster once more, which a trial restore must not do.
     let left_out = [&REMOVED[..], &[tables::MODE, tables::UNMASKED_TAGS]].concat();
-    let is_restored = |(name, _): &(&String, &String)| !left_out.contains(&name.as_str());
+    let settings = topic
+        .configs
+        .iter()
+        .filter(|(name, _)| !left_out.contains(&name.as_str()))
+        .map(|(name, value)| (name.clone(), adapt_setting(name, value, factor)));
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    admin::topics::new(
-        &topic.name,
-        partitions,
-        factor,
-        topic.configs.iter().filter(is_restored).map(adapt_config),
-    )
+    admin::topics::new(&topic.name, partitions, factor, settings)
+}
+
+/// Returns the value that a saved setting gets in a new topic with this replication `factor`.
+fn adapt_setting(name: &str, value: &str, factor: i16) -> String {
+    let number = value.parse::<i64>().ok();
+    match name {
+        // A topic with fewer replicas than this setting could not be written to.
+        "min.insync.replicas" if number > Some(i64::from(factor)) => factor.to_string(),
+        "segment.bytes" if number.is_some_and(|bytes| bytes < SEGMENT_BYTES_MIN) => {
+            SEGMENT_BYTES_MIN.to_string()
+        }
+        _ => value.to_owned(),
+    }
 }
 
 /// The error of a restore that ends before all records are restored.
@@ -323,32 +338,34 @@ fn unfinished(thrown: Exception) -> Exception {
     Exception { message, ..thrown }
 }
 
-/// Commits the offsets of a group for the restored partitions, and reads them back. Returns false if there are none.
+/// Commits a consumer group's saved `positions`, translated by `moved` to the restored offsets, and
+/// reads them back. Returns `false` if the group has no offset in any restored partition.
 async fn commit(
     cluster: &mut Cluster,
     group: &str,
     positions: &[Position],
     moved: &BTreeMap<TopicPartition, Moved>,
 ) -> Result<bool, ClientError> {
-    let mut wanted = Positions::new();
+    let mut to_commit = Positions::new();
     let mut metadata = BTreeMap::new();
     for position in positions {
         let partition = TopicPartition::new(position.topic.clone(), position.partition);
         if let Some(moved) = moved.get(&partition) {
-            wanted.insert(partition.clone(), (moved.find(position.offset), NONE));
+            // The old leader epoch means nothing in the new topic, so commit none.
+            to_commit.insert(partition.clone(), (moved.find(position.offset), NONE));
             metadata.insert(partition, position.metadata.clone());
         }
     }
-    if wanted.is_empty() {
+    if to_commit.is_empty() {
         return Ok(false);
     }
 
-    offsets::commit_with_metadata(cluster, group, &Committer::default(), &wanted, &metadata)
+    offsets::commit_with_metadata(cluster, group, &Committer::default(), &to_commit, &metadata)
         .await?;
 
-    let partitions: Vec<_> = wanted.keys().cloned().collect();
+    let partitions: Vec<_> = to_commit.keys().cloned().collect();
     let committed = offsets::committed(cluster, group, Some(&partitions)).await?;
-    match wanted.iter().find(|(partition, (offset, _))| {
+    match to_commit.iter().find(|(partition, (offset, _))| {
         committed.get(*partition).is_none_or(|commit| commit.offset != *offset)
     }) {
         Some((partition, _)) => Err(ClientError::Protocol(format!(
@@ -358,13 +375,14 @@ async fn commit(
     }
 }
 
+fn restored_acl(saved: &manifest::Acl) -> Acl {
+    let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
+    Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
+}
+
 async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
-    let acl = |saved: &manifest::Acl| {
-        let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
-        Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
-    };
     for batch in manifest.acls.chunks(RIGHTS_MAX) {
-        match cluster.call(&acls::create_request(batch.iter().map(acl))).await {
+        match cluster.call(&acls::create_request(batch.iter().map(restored_acl))).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
                 return Err(Exception::plain(
                     "the backup has ACLs, and the cluster has no authorizer that uses them",
@@ -376,14 +394,14 @@ async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), E
     Ok(())
 }
 
+fn restored_quota(saved: &manifest::Quota) -> Quota {
+    let values = saved.values.iter().map(|(key, value)| (key.clone(), value.unwrap_or(UNLIMITED)));
+    Quota { entity: saved.entity.clone(), values: values.collect() }
+}
+
 async fn set_quotas(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
-    let quota = |saved: &manifest::Quota| {
-        let values =
-            saved.values.iter().map(|(key, value)| (key.clone(), value.unwrap_or(UNLIMITED)));
-        Quota { entity: saved.entity.clone(), values: values.collect() }
-    };
     for batch in manifest.quotas.chunks(RIGHTS_MAX) {
-        cluster.call(&quotas::alter_request(batch.iter().map(quota))).await?;
+        cluster.call(&quotas::alter_request(batch.iter().map(restored_quota))).await?;
     }
     Ok(())
 }

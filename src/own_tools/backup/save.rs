@@ -3,6 +3,10 @@
 //! A backup reuses the files of the previous one, and adds the new records. Compacted topics are
 //! copied whole each time: an old file may have a value whose tombstone has been compacted away
 //! since, and restoring that file would bring the value back.
+//!
+//! `Place` is the directory or bucket with the backups, and a [`Manifest`] describes one backup.
+//! Brokers can *mask* fields of a topic's records, which hides them from a user who lacks the
+//! permission for their *tag*. A backup refuses such incomplete records, unless told otherwise.
 
 use std::collections::BTreeMap;
 
@@ -71,13 +75,13 @@ impl Order {
 pub(super) struct Saved {
     pub(super) manifest: Manifest,
     /// The number of topics that cannot be read. For these the backup keeps the records of the previous one.
-    unread: usize,
+    unreadable_topics: usize,
 }
 
 impl Saved {
     /// Fails if any topic could not be read for the backup.
     pub(super) fn check(&self) -> Result<(), Exception> {
-        match self.unread {
+        match self.unreadable_topics {
             0 => Ok(()),
             count => Err(Exception::plain(format!(
                 "{} cannot be read; all else is saved",
@@ -87,7 +91,8 @@ impl Saved {
     }
 }
 
-/// Makes a backup. `tell` receives a line for each topic, and one for each unusual event.
+/// Makes the backup that `order` describes. `tell` receives a line for each topic, and one for each
+/// unusual event. Topics that cannot be read do not fail it, but are counted in the result.
 pub(super) async fn save(
     cluster: &mut Cluster,
     place: &Place,
@@ -95,6 +100,7 @@ pub(super) async fn save(
     tell: &mut dyn FnMut(String),
 ) -> Result<Saved, Exception> {
     let mut names = place.backups().await?;
+    // A backup is named after its time, and the names are sorted.
     if names.contains(&order.name) {
         return Err(Exception::plain(format!(
             "there is a backup {} already: is the clock right?",
@@ -102,16 +108,18 @@ pub(super) async fn save(
         )));
     }
 
-    let last = names.pop();
-    let previous = match &last {
+    let previous_name = names.pop();
+    let previous = match &previous_name {
         Some(name) => place.find(name).await?.unwrap_or_default(),
         None => Manifest::default(),
     };
 
-    let progress = Progress::read(place, last).await;
-    let mut saver = Saver { cluster, place, order, previous, progress, tell, unread: 0 };
+    // The progress file lists the files of an interrupted backup, so that they are not copied again.
+    let progress = Progress::read(place, previous_name).await;
+    let mut saver = Saver { cluster, place, order, previous, progress, tell, unreadable_topics: 0 };
     let saved = saver.save_all().await;
     if saved.is_err() {
+        // Write the progress file for the next attempt.
         saver.progress.keep(place).await;
     }
     saved
@@ -164,7 +172,7 @@ async fn look_for_unlisted(
 }
 
 /// Adds the groups of the previous backup that are not listed now.
-fn keep_unlisted(groups: &mut Groups, before: &Groups) {
+fn add_unlisted_groups(groups: &mut Groups, before: &Groups) {
     for (group, positions) in before {
         groups.entry(group.clone()).or_insert_with(|| positions.clone());
     }
@@ -203,7 +211,7 @@ struct Saver<'a> {
     progress: Progress,
     tell: &'a mut dyn FnMut(String),
     /// The number of topics that cannot be read: see [`Saved`].
-    unread: usize,
+    unreadable_topics: usize,
 }
 
 impl Saver<'_> {
@@ -218,16 +226,17 @@ impl Saver<'_> {
         if offsets_error.is_none() {
             offsets_error = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
         }
+        // If groups may be missing from the list, take their offsets from the previous backup.
         if let Some(error) = offsets_error {
-            self.unread += 1;
+            self.unreadable_topics += 1;
             (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
-            keep_unlisted(&mut groups, &self.previous.groups);
+            add_unlisted_groups(&mut groups, &self.previous.groups);
         }
 
-        let answer = admin::topics::whole(cluster).await?;
+        let metadata = admin::topics::whole(cluster).await?;
         let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
-        let mut listed: Vec<_> = answer.topics.iter().collect();
+        let mut listed: Vec<_> = metadata.topics.iter().collect();
         listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
         for topic in listed {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -238,7 +247,7 @@ impl Saver<'_> {
                 topics.extend(self.topic_or_previous(name, topic).await?);
             }
         }
-        if topics.is_empty() && order.is_chosen && self.unread == 0 {
+        if topics.is_empty() && order.is_chosen && self.unreadable_topics == 0 {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
 
@@ -249,9 +258,10 @@ impl Saver<'_> {
             None
         });
         let manifest = Manifest {
+            // Use the newer format only where it is needed, so that earlier releases can read the rest.
             format: if is_encrypted { FORMAT } else { 1 },
             taken_at_ms: order.now,
-            cluster_id: answer.cluster_id,
+            cluster_id: metadata.cluster_id,
             topics,
             groups,
             schemas,
@@ -259,7 +269,7 @@ impl Saver<'_> {
             quotas: quotas(self.cluster).await?,
         };
         self.place.add(&order.name, &manifest).await?;
-        Ok(Saved { manifest, unread: self.unread })
+        Ok(Saved { manifest, unreadable_topics: self.unreadable_topics })
     }
 
     /// Saves a topic. If it cannot be read, returns the topic as the previous backup has it. Returns
@@ -270,7 +280,7 @@ impl Saver<'_> {
         topic: &MetadataResponseTopic,
     ) -> Result<Option<Topic>, Exception> {
         if admin::topics::is_hidden(topic) {
-            self.unread += 1;
+            self.unreadable_topics += 1;
             (self.tell)(format!(
                 "{name} cannot be read: this user lacks the permission Describe on it. --topics can leave it out"
             ));
@@ -278,21 +288,22 @@ impl Saver<'_> {
         }
 
         // After one unreadable topic, do not wait for leaders: each wait takes a minute, and there may be hundreds.
-        let read = if self.unread > 0 && !is_led(self.cluster, name).await? {
+        let copied = if self.unreadable_topics > 0 && !is_led(self.cluster, name).await? {
             Err(no_leader().into())
         } else {
             self.save_topic(name, topic).await
         };
 
-        // Check that it is still the same topic.
+        // Look the topic up again, in case it was deleted or recreated during the copy.
+        let may_create = false;
         let present = self
             .cluster
-            .metadata(Some(&[name.to_owned()]), false)
+            .metadata(Some(&[name.to_owned()]), may_create)
             .await?
             .topics
             .pop()
             .filter(|present| present.error_code != ErrorCode::UnknownTopicOrPartition.code());
-        let saved = match (read, present) {
+        let saved = match (copied, present) {
             // The topic was recreated. Requests use its name, so the files may mix records of the old and the new
             // topic.
             (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
@@ -306,7 +317,7 @@ impl Saver<'_> {
                 return Ok(None);
             }
             (Err(thrown), _) if is_unreadable(&thrown) => {
-                self.unread += 1;
+                self.unreadable_topics += 1;
                 (self.tell)(format!("{name} cannot be read: {}", thrown.message));
                 let old = self.previous.topic(name, &topic.topic_id.to_string());
                 let Some(old) = old else { return Ok(None) };
@@ -320,8 +331,10 @@ impl Saver<'_> {
         Ok(Some(saved))
     }
 
-    /// Copies the settings and the records of a topic. Reuses the files of earlier backups if they
-    /// are encrypted with the same key, and fit this backup's rules on masks.
+    /// Copies the settings and the records of a topic, and returns its entry for the manifest.
+    ///
+    /// Reuses a partition's files from earlier backups if all are encrypted with the same key, none
+    /// may lack records, and none has masked records that this backup would refuse.
     async fn save_topic(
         &mut self,
         name: &str,
@@ -330,10 +343,12 @@ impl Saver<'_> {
         let mut saved = describe_topic(self.cluster, name, topic).await?;
         let is_compacted = saved.is_compacted();
         let key_name = saved.master_key().map(str::to_owned);
+        // The files are encrypted only if the topic is, and the user has given the master keys.
         let master = self.order.keys.as_ref().zip(key_name.as_deref());
 
-        let before = self.previous.topic(name, &saved.id);
-        let was_encrypted = before.is_some_and(|old| old.files().any(|file| file.key.is_some()));
+        let mut earlier_files =
+            self.previous.topic(name, &saved.id).into_iter().flat_map(Topic::files);
+        let was_encrypted = earlier_files.any(|file| file.key.is_some());
         if was_encrypted && key_name.is_some() && master.is_none() {
             return Err(Exception::plain(format!(
                 "the backups of {name} are encrypted: give --encryption-keys"
@@ -349,7 +364,8 @@ impl Saver<'_> {
         // If the user may see all tags, a record that says that it is masked was stored that way.
         let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
 
-        // Whether backups may share this topic's files.
+        // Whether backups may share this topic's files. Without a topic id, a recreated topic could
+        // not be told from the old one.
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
         let previous = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
         for (partition, index) in (0..).zip(0..topic.partitions.len()) {
@@ -358,6 +374,7 @@ impl Saver<'_> {
                 self.progress.forget(&folder);
             }
             let previous = previous.get(index);
+            // The files of an interrupted backup take precedence over those of the last complete one.
             let files = self.progress.files(&folder).or_else(|| Some(previous?.files.clone()));
 
             let is_usable = |file: &File| {
@@ -417,6 +434,7 @@ async fn describe_topic(
     for config in configs {
         let Some(value) = config.value else { continue };
         // Broker defaults can also make a topic compacted or encrypted.
+        // Save those two settings as if they were the topic's own.
         let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
         if config.config_source == ConfigSource::DynamicTopic.code()
             || config.name == "cleanup.policy"
@@ -424,6 +442,7 @@ async fn describe_topic(
         {
             saved.configs.insert(config.name, value);
         } else if limits::INHERITED.contains(&config.name.as_str()) {
+            // The restore compares these defaults of the brokers with those of the new cluster.
             saved.inherited.insert(config.name, value);
         }
     }
@@ -444,12 +463,12 @@ async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
 }
 
 async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
-    let describe_topic = admin::quotas::describe(cluster, &Default::default()).await?;
-    let quotas = describe_topic.into_iter().map(|quota| Quota {
-        entity: quota.entity,
-        values: quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect_map(),
-    });
-    Ok(quotas.collect())
+    let mut quotas = Vec::new();
+    for quota in admin::quotas::describe(cluster, &Default::default()).await? {
+        let values = quota.values.into_iter().map(|(key, value)| (key, Some(value))).collect_map();
+        quotas.push(Quota { entity: quota.entity, values });
+    }
+    Ok(quotas)
 }
 
 #[cfg(test)]
@@ -488,7 +507,7 @@ mod tests {
         let at = |offset| vec![Position { offset, ..Position::default() }];
         let mut groups = Groups::from([("a".to_owned(), at(2))]);
         let before = Groups::from([("a".to_owned(), at(1)), ("b".to_owned(), at(1))]);
-        keep_unlisted(&mut groups, &before);
+        add_unlisted_groups(&mut groups, &before);
         assert_eq!(groups, Groups::from([("a".to_owned(), at(2)), ("b".to_owned(), at(1))]));
     }
 

@@ -1,4 +1,7 @@
 //! Writes the records of a backup to their new partitions, file by file, and reads each back.
+//!
+//! The restored records get consecutive offsets from 0. A record's *fingerprint* is a checksum of its
+//! content. A *masked* record is one in which the broker has hidden fields from this user.
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -55,31 +58,34 @@ impl Writer<'_> {
         let mut moved = Moved::default();
         // Produce idempotently, so that a retried batch is written once.
         let (producer_id, epoch) = produce::new_producer_id(self.cluster).await?;
+        // Leave ample room below the topic's `max.message.bytes`.
         let batch_bytes = self.limits.message_bytes().map_or(BATCH_BYTES, |limit| limit / 2);
 
         for file in &saved.files {
             let bytes = load(self.place, file, self.wanted).await?;
             let chunk = Chunk::new(partition.clone(), saved.start, bytes);
-            let from = moved.next;
+            let first_offset = moved.next;
             let prepared =
                 prepare(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+
+            // Relax the topic's retention and timestamp limits, if these records need that.
             if let Some(times) = &prepared.times {
                 self.limits.admit(times, self.wanted.now);
                 self.apply_limits().await?;
             }
 
-            for (first, batch) in &prepared.batches {
+            for (expected, batch) in &prepared.batches {
                 let written = at_leader(self.cluster, partition, async |_, leader| {
                     produce::send(leader, partition.into(), batch.clone(), TIMEOUT_MS).await
                 })
                 .await?;
-                if written != *first {
+                if written != *expected {
                     return Err(Exception::plain(format!(
-                        "{partition}: a record was written at {written} instead of {first}; does somebody else write to the topic?"
+                        "{partition}: a record was written at {written} instead of {expected}; does somebody else write to the topic?"
                     )));
                 }
             }
-            self.check_records(partition, from, &prepared.fingerprints).await?;
+            self.check_records(partition, first_offset, &prepared.fingerprints).await?;
         }
         Ok(moved)
     }
@@ -121,6 +127,7 @@ impl Writer<'_> {
             };
 
             next = fetched.chunk.records(|_, record| {
+                // A record without a fingerprint lies beyond those of this file.
                 let index = usize::try_from(record.offset - first).ok();
                 match index.and_then(|index| fingerprints.get(index)) {
                     Some(expected) if *expected == fingerprint(record) => equal += 1,
@@ -201,6 +208,7 @@ fn prepare(
     moved: &mut Moved,
 ) -> Result<Prepared, ClientError> {
     let mut prepared = Prepared::default();
+    // The batch that is being filled, with the offset that its first record will get.
     let mut current: Option<(Offset, BatchBuilder)> = None;
     chunk.records(|header, record| {
         let needs_new_batch = current.as_ref().is_none_or(|(_, builder)| {
@@ -208,12 +216,14 @@ fn prepare(
         });
         if needs_new_batch {
             // The sequence is the offset, as for a single producer that has written all earlier records.
+            // Sequences wrap around at 2^31.
             let sequence = i32::try_from(moved.next % (1 << 31)).unwrap_or(0);
             let builder = BatchBuilder::new()
                 .compression(header.codec().unwrap_or_default())
                 .producer(producer, epoch, sequence);
-            let full = current.replace((moved.next, builder));
-            prepared.batches.extend(full.map(|(first, builder)| (first, builder.build())));
+            if let Some((first, full)) = current.replace((moved.next, builder)) {
+                prepared.batches.push((first, full.build()));
+            }
         }
         if let Some((_, builder)) = &mut current {
             builder.append_renumbered(record);
@@ -221,6 +231,7 @@ fn prepare(
 
         moved.add(record.offset);
         prepared.fingerprints.push(fingerprint(record));
+        // A record without a timestamp has -1.
         if record.timestamp >= 0 {
             let time = record.timestamp;
             let times = prepared.times.take().unwrap_or(time..=time);
@@ -228,7 +239,10 @@ fn prepare(
         }
         ControlFlow::Continue(())
     })?;
-    prepared.batches.extend(current.map(|(first, builder)| (first, builder.build())));
+
+    if let Some((first, last_batch)) = current {
+        prepared.batches.push((first, last_batch.build()));
+    }
     Ok(prepared)
 }
 

@@ -15,32 +15,38 @@ pub(crate) struct Handover {
 /// Moves the current and preferred leaderships of broker `id` to other replicas, those with the fewest leaderships
 /// first. Partitions without another in-sync replica stay as they are.
 pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
+    // How many partitions prefer each broker as their leader.
     let mut counts = layout.preferred();
     let mut handover = Handover::default();
-    for (place, partition) in layout.hosted(id) {
+    for (name, partition) in layout.hosted(id) {
         let is_preferred = partition.replicas.first() == Some(&id);
         if !is_preferred && partition.leader != Some(id) {
             continue;
         }
 
-        let others = layout.others_in_sync(partition, id);
-        // The preferred leader can take over if it is another broker, and in sync.
-        let is_first = |other: &NodeId| partition.replicas.first() == Some(other);
-        let next = others.min_by_key(|other| {
+        // Avoid cordoned brokers, which are to get no new partitions. Then favour the preferred leader,
+        // which needs no reordering, and then the broker with the fewest leaderships.
+        let preferred_leader = partition.replicas.first().copied();
+        let successor = layout.others_in_sync(partition, id).min_by_key(|other| {
             let is_cordoned = layout.cordoned.contains(other);
-            (is_cordoned, !is_first(other), counts.get(other).copied().unwrap_or(0), *other)
+            let needs_reordering = preferred_leader != Some(*other);
+            (is_cordoned, needs_reordering, counts.get(other).copied().unwrap_or(0), *other)
         });
-        let Some(next) = next else { continue };
-        handover.elections.insert(place.clone());
-        if is_first(&next) {
+        let Some(successor) = successor else { continue };
+        handover.elections.insert(name.clone());
+        if preferred_leader == Some(successor) {
             continue;
         }
 
-        *counts.entry(next).or_default() += 1;
-        let rest =
-            partition.replicas.iter().copied().filter(|replica| *replica != next && *replica != id);
-        let order = [next].into_iter().chain(rest).chain([id]).collect();
-        handover.targets.insert(place.clone(), order);
+        // Put the successor first, and broker `id` last.
+        *counts.entry(successor).or_default() += 1;
+        let rest = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|replica| *replica != successor && *replica != id);
+        let order = [successor].into_iter().chain(rest).chain([id]).collect();
+        handover.targets.insert(name.clone(), order);
     }
     handover
 }
@@ -48,18 +54,19 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
 /// Gives broker `id` its share of leaderships among the partitions where it is in sync, taken from the brokers with the
 /// most.
 pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
+    // How many partitions prefer each broker as their leader.
     let mut counts = layout.preferred();
     let mut handover = Handover::default();
     let mut candidates: Vec<_> =
         layout.hosted(id).filter(|(_, partition)| partition.in_sync.contains(&id)).collect();
-    // The broker gets back the partitions whose preferred leader it is.
-    candidates.retain(|(place, partition)| {
-        let is_preferred = partition.replicas.first() == Some(&id);
-        if is_preferred && partition.leader != Some(id) {
-            handover.elections.insert((*place).clone());
+
+    // Where the broker is the preferred leader already, an election is enough.
+    for (name, partition) in &candidates {
+        if partition.replicas.first() == Some(&id) && partition.leader != Some(id) {
+            handover.elections.insert((*name).clone());
         }
-        !is_preferred
-    });
+    }
+    candidates.retain(|(_, partition)| partition.replicas.first() != Some(&id));
 
     // Take over partitions from the broker that is preferred most often, while that narrows the gap.
     loop {
@@ -72,14 +79,15 @@ pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
             .filter_map(|(index, (_, partition))| Some((index, *partition.replicas.first()?)))
             .max_by_key(|&(_, preferred)| count(preferred));
         let Some((index, from)) = busiest else { break };
+        // With a difference of one, a move would only reverse it.
         if count(from) < count(id) + 2 {
             break;
         }
 
-        let (place, partition) = candidates.swap_remove(index);
+        let (name, partition) = candidates.swap_remove(index);
         let rest = partition.replicas.iter().copied().filter(|replica| *replica != id);
-        handover.targets.insert(place.clone(), [id].into_iter().chain(rest).collect());
-        handover.elections.insert(place.clone());
+        handover.targets.insert(name.clone(), [id].into_iter().chain(rest).collect());
+        handover.elections.insert(name.clone());
         *counts.entry(from).or_default() -= 1;
         *counts.entry(id).or_default() += 1;
     }

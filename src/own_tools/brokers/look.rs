@@ -1,4 +1,5 @@
-//! Asks a cluster for its layout and for the sizes of replicas.
+//! Asks a cluster for its [`Layout`], from which moves of replicas are planned: its brokers, voters
+//! and partitions, and the sizes of replicas. A *cordoned* broker takes no new replicas (KIP-1066).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +49,9 @@ pub(crate) async fn layout(cluster: &mut Cluster) -> Result<Layout, ClientError>
     Ok(layout_of(&whole(cluster).await?))
 }
 
-/// The layout with the size of each partition, the free space on the brokers, and the cordoned brokers. Fails if a
-/// broker that serves does not tell these, unless it is `leaving`.
+/// Reads the layout, with the size of each partition, the free space on the brokers, and the cordoned
+/// brokers. Fails if a running broker does not describe its disks, unless it is one of `leaving`, the
+/// brokers that are being emptied.
 pub(crate) async fn layout_with_sizes(
     cluster: &mut Cluster,
     leaving: &BTreeSet<NodeId>,
@@ -57,9 +59,10 @@ pub(crate) async fn layout_with_sizes(
     let mut layout = layout(cluster).await?;
     let Disks { sizes, room, mut unanswered } = disks(cluster).await?;
     layout.room = room;
-    for (place, sizes) in sizes {
-        if let Some(partition) = layout.partitions.get_mut(&place) {
-            partition.bytes = sizes.into_values().max().unwrap_or(0);
+    // A partition counts with the size of its largest replica.
+    for (name, replica_sizes) in sizes {
+        if let Some(partition) = layout.partitions.get_mut(&name) {
+            partition.bytes = replica_sizes.into_values().max().unwrap_or(0);
         }
     }
 
@@ -67,11 +70,14 @@ pub(crate) async fn layout_with_sizes(
         cluster.nodes().map(|node| node.id).filter(|id| !unanswered.contains_key(id)),
     );
     unanswered.retain(|id, _| !leaving.contains(id));
-    let line = |(id, error)| format!("broker {id} does not describe its disks: {error}");
-    refuse(unanswered.into_iter().map(line).collect())?;
+    let reasons = unanswered
+        .into_iter()
+        .map(|(id, error)| format!("broker {id} does not describe its disks: {error}"));
+    refuse(reasons.collect())?;
 
     for id in answering {
-        // A broker that does not know the setting cannot be cordoned. The controller refuses replicas for one that is.
+        // Errors are ignored. A broker that does not know the setting cannot be cordoned, and if a
+        // cordon is missed here, the controller still refuses replicas for that broker.
         let values =
             settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
         if values.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
@@ -141,6 +147,7 @@ pub(crate) fn layout_of(seen: &Seen) -> Layout {
         })
     });
 
+    // Each voter maps to whether it follows the active controller.
     let silent = seen.silent_voters();
     let voters = seen
         .quorum

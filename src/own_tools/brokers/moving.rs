@@ -13,7 +13,6 @@ use vltava_client::admin::partitions::{self, Election, Moving};
 use vltava_client::admin::settings::{self, BROKER, alter_request};
 use vltava_client::admin::{self, Checked};
 use vltava_planner::layout::{Assignment, Layout, Partition};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, TopicPartition};
 use vltava_tools::complain;
@@ -74,7 +73,8 @@ pub(crate) async fn carry_out(
     Ok(())
 }
 
-/// Sets the throttles, starts the reassignments, waits for them to end, and checks the result.
+/// Gives each partition in `targets` its new list of replicas: sets the throttles to `rate` bytes a
+/// second if there is one, starts the reassignments, waits for them to end, and checks the result.
 async fn carry_out_stage(
     cluster: &mut Cluster,
     layout: &Layout,
@@ -82,36 +82,24 @@ async fn carry_out_stage(
     rate: Option<i64>,
 ) -> Result<(), Failure> {
     if let Some(rate) = rate {
-        let current_replicas = |place: &TopicPartition| {
-            Some((place.clone(), layout.partitions.get(place)?.replicas.clone()))
-        };
-        let current = targets.keys().filter_map(current_replicas).collect_map();
+        let mut current = BTreeMap::new();
+        for name in targets.keys() {
+            if let Some(partition) = layout.partitions.get(name) {
+                current.insert(name.clone(), partition.replicas.clone());
+            }
+        }
         let moves = throttle::moves(&Ongoing::new(), &current, targets);
         throttle::between_brokers(cluster, &moves, rate).await?;
     }
 
-    let requests: Vec<_> = targets.iter().map(|(place, ids)| (place, Some(ids.clone()))).collect();
-    if let Err(mut failure) = reassign(cluster, requests).await {
-        // The brokers learn of moves a moment after the controller.
-        tokio::time::sleep(PAUSE).await;
-        match reassignments::ongoing(cluster).await {
-            Ok(ongoing) if !ongoing.is_empty() => failure.why.push_str(
-                "; other partitions are moving already: 'vltava rebalance --wait' follows them",
-            ),
-            // No reassignment is running, so remove the throttles: they would only slow down lagging replicas.
-            Ok(_) if rate.is_some() => {
-                let places = targets.keys().cloned().collect();
-                if let Err(other) = clear_throttles(cluster, &places).await {
-                    failure.why.push_str("; the limits of --throttle stay: ");
-                    failure.why.push_str(&other.why);
-                }
-            }
-            _ => {}
-        }
+    let requests = targets.iter().map(|(partition, ids)| (partition, Some(ids.clone())));
+    if let Err(mut failure) = reassign(cluster, requests.collect()).await {
+        clean_up_after_refusal(cluster, targets, rate.is_some(), &mut failure).await;
         return Err(failure);
     }
 
-    // A broker that does not know of the moves yet would say that none are left.
+    // A broker that does not know of the moves yet would say that none are left. During a move, the
+    // list of replicas begins with the new ones.
     await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
     if let Err(mut failure) = follow(cluster).await {
         failure.why.push_str("; the moves continue: 'vltava rebalance --wait' follows them");
@@ -121,12 +109,39 @@ async fn carry_out_stage(
         clear_throttles(cluster, &targets.keys().cloned().collect()).await?;
     }
 
+    // The count is that of the partitions whose replicas differ from their target.
     match await_metadata(cluster, targets, |replicas, ids| replicas == ids).await? {
         0 => Ok(()),
         count => Err(Failure::new(format!(
             "{} did not get the wanted replicas: were the moves cancelled? Run this command again",
             counted(count, "partition")
         ))),
+    }
+}
+
+/// Handles a reassignment that was refused in whole or in part. Removes its throttles if nothing is
+/// moving, and adds to `failure` what is still in effect.
+async fn clean_up_after_refusal(
+    cluster: &mut Cluster,
+    targets: &Assignment,
+    is_throttled: bool,
+    failure: &mut Failure,
+) {
+    // The brokers learn of moves a moment after the controller.
+    tokio::time::sleep(PAUSE).await;
+    match reassignments::ongoing(cluster).await {
+        Ok(ongoing) if !ongoing.is_empty() => failure.why.push_str(
+            "; other partitions are moving already: 'vltava rebalance --wait' follows them",
+        ),
+        // No reassignment is running, so remove the throttles: they would only slow down lagging replicas.
+        Ok(_) if is_throttled => {
+            let partitions = targets.keys().cloned().collect();
+            if let Err(other) = clear_throttles(cluster, &partitions).await {
+                failure.why.push_str("; the limits of --throttle stay: ");
+                failure.why.push_str(&other.why);
+            }
+        }
+        _ => {}
     }
 }
 
@@ -153,10 +168,10 @@ fn lacking(
     targets: &Assignment,
     is_done: fn(&[NodeId], &[NodeId]) -> bool,
 ) -> usize {
-    let lacks = |(place, ids): &(&TopicPartition, &Vec<NodeId>)| {
-        layout.partitions.get(*place).is_some_and(|partition| !is_done(&partition.replicas, ids))
-    };
-    targets.iter().filter(lacks).count()
+    let lacking = targets.iter().filter(|(name, ids)| {
+        layout.partitions.get(*name).is_some_and(|partition| !is_done(&partition.replicas, ids))
+    });
+    lacking.count()
 }
 
 /// Requests new replicas for partitions, or cancels their moves where the target is `None`.
@@ -170,8 +185,9 @@ async fn reassign(
         refused.extend(reassignments::reassign(cluster, batch.to_vec(), true).await?);
     }
     // Ignore two errors: cancelling a move that has just ended, and moving a topic that was deleted.
-    let is_moot = |code| matches!(code, ErrorCode::NoReassignmentInProgress | DELETED);
-    refused.retain(|(_, why)| !why.code().is_some_and(is_moot));
+    refused.retain(|(_, why)| {
+        !matches!(why.code(), Some(ErrorCode::NoReassignmentInProgress | DELETED))
+    });
     if refused.is_empty() {
         return Ok(());
     }
@@ -185,10 +201,11 @@ async fn reassign(
 pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
     let began = Instant::now();
-    let mut reported = None::<Instant>;
-    let mut left_at_start = None;
+    let mut last_report = None::<Instant>;
+    let mut bytes_at_start = None;
     let mut failures = 0;
     loop {
+        // Moves take hours, in which nodes may restart, so a few failures in a row are tolerated.
         let ongoing = match reassignments::ongoing(cluster).await {
             Err(thrown) if failures < FAILURES_MAX => {
                 failures += 1;
@@ -204,17 +221,18 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
         }
         moved.extend(ongoing.keys().cloned());
 
-        if reported.is_none_or(|reported| reported.elapsed() >= REPORT)
+        // The progress line is skipped if the sizes cannot be read.
+        if last_report.is_none_or(|last_report| last_report.elapsed() >= REPORT)
             && let Ok(sizes) = look::sizes(cluster).await
         {
-            let left = remaining(&ongoing, &sizes);
-            let copied = left_at_start.get_or_insert(left).saturating_sub(left);
-            let time = eta_ms(began.elapsed(), copied, left)
+            let bytes_left = remaining(&ongoing, &sizes);
+            let copied = bytes_at_start.get_or_insert(bytes_left).saturating_sub(bytes_left);
+            let time = eta_ms(began.elapsed(), copied, bytes_left)
                 .map(|ms| format!(", about {}", units::span(ms)))
                 .unwrap_or_default();
             let count = counted(ongoing.len(), "partition");
-            complain(&format!("{count} to move, {} to copy{time}\n", units::size(left)));
-            reported = Some(Instant::now());
+            complain(&format!("{count} to move, {} to copy{time}\n", units::size(bytes_left)));
+            last_report = Some(Instant::now());
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -258,13 +276,15 @@ async fn remove_throttles(cluster: &mut Cluster, topics: &BTreeSet<&str>) -> Res
 
 /// The bytes that new replicas still lack.
 fn remaining(ongoing: &Ongoing, sizes: &Sizes) -> u64 {
-    let lacks = |(place, moving): (&TopicPartition, &Moving)| {
-        let sizes = sizes.get(place)?;
-        let full_size = sizes.values().max()?;
-        let has = |id: &NodeId| sizes.get(id).copied().unwrap_or(0);
-        Some(moving.adding.iter().map(|id| full_size - has(id)).sum::<u64>())
-    };
-    ongoing.iter().filter_map(lacks).sum()
+    let mut bytes = 0;
+    for (partition, moving) in ongoing {
+        let Some(replica_sizes) = sizes.get(partition) else { continue };
+        let Some(full_size) = replica_sizes.values().max() else { continue };
+        for id in &moving.adding {
+            bytes += full_size - replica_sizes.get(id).copied().unwrap_or(0);
+        }
+    }
+    bytes
 }
 
 /// The estimated time to copy the `left` bytes at the speed so far; none before anything was copied.
@@ -287,9 +307,8 @@ pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPar
         return Ok((0, Vec::new()));
     }
     let seen = look::whole(cluster).await?;
-    look::refuse(Vec::from_iter(
-        seen.lacks_min_isr(ongoing.keys().map(|place| place.topic.as_str())),
-    ))?;
+    let topics = ongoing.keys().map(|partition| partition.topic.as_str());
+    look::refuse(Vec::from_iter(seen.lacks_min_isr(topics)))?;
     let layout = look::layout_of(&seen);
 
     let (kept, cancelled): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {

@@ -54,41 +54,55 @@ pub(crate) struct Load {
     pub(crate) bytes: u64,
 }
 
+impl Load {
+    /// Counts a replica that has this `index` in its partition's list. The first is the preferred leader.
+    fn add_replica(&mut self, index: usize, bytes: u64) {
+        self.replicas += 1;
+        if index == 0 {
+            self.leaders += 1;
+        }
+        self.bytes += bytes;
+    }
+
+    fn json(&self) -> Value {
+        json!({"replicas": self.replicas, "leaders": self.leaders, "bytes": self.bytes})
+    }
+}
+
 /// The loads of all brokers before a plan and after it.
 pub(crate) fn loads(layout: &Layout, targets: &Assignment) -> BTreeMap<NodeId, (Load, Load)> {
     let mut loads: BTreeMap<NodeId, (Load, Load)> =
         layout.brokers.keys().map(|id| (*id, Default::default())).collect_map();
-    for (place, partition) in &layout.partitions {
-        let after = targets.get(place).unwrap_or(&partition.replicas);
-        let mut add = |replicas: &[NodeId], side: fn(&mut (Load, Load)) -> &mut Load| {
-            for (index, id) in replicas.iter().enumerate() {
-                let load = side(loads.entry(*id).or_default());
-                load.replicas += 1;
-                load.leaders += usize::from(index == 0);
-                load.bytes += partition.bytes;
-            }
-        };
-        add(&partition.replicas, |both| &mut both.0);
-        add(after, |both| &mut both.1);
+    for (name, partition) in &layout.partitions {
+        for (index, id) in partition.replicas.iter().enumerate() {
+            let (before, _) = loads.entry(*id).or_default();
+            before.add_replica(index, partition.bytes);
+        }
+        let new_replicas = targets.get(name).unwrap_or(&partition.replicas);
+        for (index, id) in new_replicas.iter().enumerate() {
+            let (_, after) = loads.entry(*id).or_default();
+            after.add_replica(index, partition.bytes);
+        }
     }
     loads
 }
 
-/// A plan as JSON.
+/// Describes a plan of replica moves as JSON: its cost, each broker's load and each partition's
+/// replicas before and after, and what is stuck because it cannot move. With a throttle of `rate`
+/// bytes a second, it also estimates the duration.
 pub(crate) fn json(layout: &Layout, plan: &Plan, rate: Option<i64>) -> Value {
     let cost = Cost::new(layout, &plan.targets);
-    let partitions = plan.targets.iter().map(|(place, replicas)| {
+    let partitions = plan.targets.iter().map(|(name, replicas)| {
         json!({
-            "topic": place.topic,
-            "partition": place.partition,
-            "before": layout.partitions.get(place).map(|partition| &partition.replicas),
+            "topic": name.topic,
+            "partition": name.partition,
+            "before": layout.partitions.get(name).map(|partition| &partition.replicas),
             "after": replicas,
         })
     });
-    let load = |load: &Load| json!({"replicas": load.replicas, "leaders": load.leaders, "bytes": load.bytes});
     let loads = loads(layout, &plan.targets);
     let brokers = loads.iter().map(
-        |(id, (before, after))| json!({"id": id, "before": load(before), "after": load(after)}),
+        |(id, (before, after))| json!({"id": id, "before": before.json(), "after": after.json()}),
     );
 
     json!({

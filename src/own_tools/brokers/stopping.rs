@@ -76,7 +76,8 @@ pub(crate) fn discount_failing(seen: &Seen, layout: &mut Layout) {
     }
 }
 
-/// The harm that the layout shows. Anything that is already broken is not listed.
+/// Lists what would break while node `id` is stopped: the majority of the controllers, and partitions
+/// that would go offline or below `min.insync.replicas`. A partition that is so already is not listed.
 pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     let mut harm = Vec::new();
     if layout.voters.contains_key(&id) {
@@ -88,16 +89,16 @@ pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
         }
     }
 
-    for (place, partition) in layout.hosted(id) {
+    for (name, partition) in layout.hosted(id) {
         let needed = partition.min_in_sync;
         let in_sync = partition.in_sync.len();
         if partition.leader.is_none() || !partition.in_sync.contains(&id) {
             continue;
         }
         match layout.others_in_sync(partition, id).count() {
-            0 => harm.push(Harm::Offline(place.clone())),
+            0 => harm.push(Harm::Offline(name.clone())),
             left if left < needed && needed <= in_sync => {
-                harm.push(Harm::NoWrites { partition: place.clone(), left, needed });
+                harm.push(Harm::NoWrites { partition: name.clone(), left, needed });
             }
             _ => {}
         }

@@ -2,6 +2,9 @@
 //!
 //! ACLs that deny are added first and removed last, and masks are set before access is granted. So an
 //! interruption never leaves more access than there was before, or will be afterwards.
+//!
+//! `vltava apply` makes a cluster match YAML files. An [`Item`] is one thing that they can declare,
+//! such as a topic, an ACL, or a *link*, over which topics are mirrored from another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -88,7 +91,7 @@ impl Sender<'_> {
     }
 
     /// Notes the error of the request for `item`, if it has one that matters.
-    fn note<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
+    fn note_error<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
         let Err(error) = result else { return };
         // A rehearsal checks topics against the old rules. If the plan changes rules, its verdict is
         // outdated, and `steps` has checked the topics against the new ones.
@@ -111,7 +114,7 @@ impl Sender<'_> {
         let mut request = settings::alter_request(resources);
         request.validate_only = self.validate_only;
         for response in self.cluster.ask(&request).await?.responses {
-            self.note(
+            self.note_error(
                 &item(response.resource_name),
                 ClientError::check(response.error_code, response.error_message),
             );
@@ -119,7 +122,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Sends the steps for rules, tenants' limits and quotas.
+    /// Sends the steps for cluster-wide limits (rules for topics, and tenants' limits) and for quotas.
+    /// The refusal of a single step is added to `errors`, and does not stop the others.
     async fn send_limits(&mut self) -> Sent {
         for step in self.steps {
             match &step.item {
@@ -129,15 +133,17 @@ impl Sender<'_> {
                 }
                 Item::Quota(names, key) => {
                     let entity = names.iter().map(|(kind, name)| {
+                        // The protocol has null for the default user, client or address.
                         (kind.clone(), if name == DEFAULT { None } else { Some(name.clone()) })
                     });
-                    let values =
-                        vec![(key.clone(), step.value().and_then(|text| text.parse::<f64>().ok()))];
+                    // No value removes the quota.
+                    let value = step.value().and_then(|text| text.parse::<f64>().ok());
+                    let values = vec![(key.clone(), value)];
                     let mut request =
                         quotas::alter_request([Quota { entity: entity.collect(), values }]);
                     request.validate_only = self.validate_only;
                     let result = self.cluster.call(&request).await;
-                    self.note(&step.item, result);
+                    self.note_error(&step.item, result);
                 }
                 _ => {}
             }
@@ -154,6 +160,7 @@ impl Sender<'_> {
             let Item::Topic(name) = item else { continue };
             match action {
                 Action::Create(topic) => {
+                    // -1 asks for the brokers' default.
                     new_topics.push(topics::new(
                         name,
                         topic.partitions.unwrap_or(-1),
@@ -162,11 +169,8 @@ impl Sender<'_> {
                     ));
                 }
                 Action::Alter(changes) => {
-                    changed.push(settings::change(
-                        settings::TOPIC,
-                        name,
-                        changes.iter().map(|(key, [_, new])| (key, new.clone())),
-                    ));
+                    let new_values = changes.iter().map(|(key, [_, new])| (key, new.clone()));
+                    changed.push(settings::change(settings::TOPIC, name, new_values));
                 }
                 &Action::Grow(count) => {
                     let topics = vec![CreatePartitionsTopic {
@@ -182,8 +186,9 @@ impl Sender<'_> {
                         ..Default::default()
                     };
                     let result = self.cluster.call(&request).await;
-                    self.note(item, result);
+                    self.note_error(item, result);
                 }
+                // These actions are only for other items than topics.
                 Action::Set(..) | Action::Remove => {}
             }
         }
@@ -192,13 +197,14 @@ impl Sender<'_> {
             self.alter(batch.to_vec(), Item::Topic).await?;
         }
 
-        let widest = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
-        let batch_size = ((PARTITIONS_MAX / widest) as usize).clamp(1, BATCH);
+        // Size the batches so that none can have more than `PARTITIONS_MAX` partitions.
+        let most_partitions = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
+        let batch_size = ((PARTITIONS_MAX / most_partitions) as usize).clamp(1, BATCH);
         for batch in new_topics.chunks(batch_size) {
             let mut request = topics::create_request(batch.to_vec(), TIMEOUT_MS);
             request.validate_only = validate_only;
             for result in self.cluster.ask(&request).await?.topics {
-                self.note(
+                self.note_error(
                     &Item::Topic(result.name),
                     ClientError::check(result.error_code, result.error_message),
                 );
@@ -207,7 +213,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Makes the steps of ACLs that `is_due` picks. They must all add, or all remove.
+    /// Sends the ACL steps that `is_due` selects, which must all add, or all remove. Fails if any step
+    /// so far has failed, so that later steps cannot grant access in the wrong order.
     async fn send_acls(&mut self, is_due: fn(&Step) -> bool) -> Sent {
         let mut due = Vec::new();
         for step in self.steps {
@@ -220,18 +227,22 @@ impl Sender<'_> {
 
         for batch in due.chunks(BATCH) {
             let bindings = batch.iter().map(|(_, acl)| (*acl).clone());
-            let is_removal = batch[0].0.value().is_none();
+            let (first_step, _) = batch[0];
+            let is_removal = first_step.value().is_none();
             if is_removal {
-                for result in
-                    acls::delete(self.cluster, bindings.map(acls::exactly).collect()).await?
-                {
+                let filters = bindings.map(acls::exactly).collect();
+                for result in acls::delete(self.cluster, filters).await? {
                     result?;
                 }
                 continue;
             }
+
             let results = self.cluster.ask(&acls::create_request(bindings)).await?.results;
             for ((step, _), result) in batch.iter().zip(results) {
-                self.note(&step.item, ClientError::check(result.error_code, result.error_message));
+                self.note_error(
+                    &step.item,
+                    ClientError::check(result.error_code, result.error_message),
+                );
             }
         }
         self.check_errors()
@@ -253,19 +264,26 @@ impl Sender<'_> {
                 }
                 None => users::alter(self.cluster, user, &[mechanism], &[]).await,
             };
-            self.note(item, result);
+            self.note_error(item, result);
         }
     }
 
-    /// Creates, changes and deletes links, with one request for each. `with_secrets` also sends the
-    /// links that have secrets, even if no step changes them.
+    /// Creates, changes and deletes links, with one request for each. A link has the settings by which
+    /// this cluster mirrors topics from another. `with_secrets` also sends the links that have
+    /// secrets, even if no step changes them.
     async fn send_links(&mut self, with_secrets: bool) -> Sent {
-        let mut items = Vec::from_iter(self.steps.iter().map(|step| (&step.item, step.value())));
+        let mut items = Vec::new();
+        for step in self.steps {
+            items.push((&step.item, step.value()));
+        }
         if with_secrets {
-            items.extend(self.wanted.secrets.iter().map(|(item, value)| (item, Some(value))));
+            for (item, secret) in &self.wanted.secrets {
+                items.push((item, Some(secret)));
+            }
         }
 
-        // Each affected setting starts out as removed. Below, those in the files get their values.
+        // Collect the action and the changed settings of each link. Each affected setting starts out
+        // as removed. Below, those in the files get their values.
         let mut links = BTreeMap::<&String, (&str, BTreeMap<String, Option<String>>)>::new();
         for (item, value) in items {
             let (Item::Link(name) | Item::LinkSetting(name, _)) = item else { continue };
@@ -274,21 +292,23 @@ impl Sender<'_> {
                 (Item::LinkSetting(_, key), _) => {
                     changes.insert(key.clone(), None);
                 }
+                // The item is the link itself.
                 (_, Some(_)) => *action = "create",
                 (_, None) => *action = "delete",
             }
         }
 
         for (name, (action, mut changes)) in links {
-            changes.extend(
-                self.wanted.link(name).settings.into_iter().map(|(key, value)| (key, Some(value))),
-            );
+            for (key, value) in self.wanted.link(name).settings {
+                changes.insert(key, Some(value));
+            }
             self.alter(vec![resource_with((LINK, name), action, changes)], Item::Link).await?;
         }
         Ok(())
     }
 
-    /// Starts the new mirrors, and retries for a while those whose link is not ready.
+    /// Starts mirroring each newly declared topic from the source cluster of its link. Retries for a
+    /// while the topics whose link is not ready, and adds other failures to `errors`.
     async fn start_mirrors(&mut self) {
         let began = Instant::now();
         let mut topics_by_link = BTreeMap::<_, Vec<_>>::new();
@@ -298,20 +318,19 @@ impl Sender<'_> {
             }
         }
 
-        for (link, mut left) in topics_by_link {
-            while !left.is_empty() {
-                let results =
-                    many::start(self.cluster, link, &std::mem::take(&mut left), Start::default())
-                        .await;
+        for (link, mut pending) in topics_by_link {
+            while !pending.is_empty() {
+                let topics = std::mem::take(&mut pending);
+                let results = many::start(self.cluster, link, &topics, Start::default()).await;
                 for (topic, result) in results {
-                    // A broker may not know a new link yet, or its source may not have opened it.
+                    // A broker may not know a new link yet, or the source may not accept the link yet.
                     match result.as_ref().err().and_then(ClientError::code) {
                         Some(ErrorCode::ResourceNotFound | ErrorCode::InvalidRequest)
                             if began.elapsed() < SPREAD_MAX / 2 =>
                         {
-                            left.push(topic)
+                            pending.push(topic)
                         }
-                        _ => self.note(&Item::Mirror(link.clone(), topic), result),
+                        _ => self.note_error(&Item::Mirror(link.clone(), topic), result),
                     }
                 }
                 tokio::time::sleep(PAUSE).await;

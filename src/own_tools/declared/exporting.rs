@@ -1,4 +1,7 @@
-//! Writes what a cluster has in the form of `format`. Pure.
+//! `vltava export`: writes what a cluster has as a file that `vltava apply` can read. Pure.
+//!
+//! A *link* has the settings by which the cluster mirrors topics from another. A *rule* restricts
+//! which topics may be created, and a *tenant* is a prefix of topic names that has limits.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +18,16 @@ use vltava_protocol::tenants;
 /// Returns the YAML file that declares what the cluster has. Secrets of links become references to
 /// variables of the environment.
 pub(super) fn text(present: &Present) -> Result<String, Failure> {
+    // Assigning to a missing key of a JSON value creates the objects on its path.
     let mut file = json!({});
     for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
         let entry = &mut file["topics"][name];
+        // A running mirror takes its size from its source, so the file must not state one.
         *entry = match present.running(name) {
             Some(_) => json!({}),
             None => json!({"partitions": topic.partitions, "replicas": topic.replicas}),
         };
+        // Leave out the settings that the cluster changes by itself.
         for (key, value) in topic.config.iter().filter(|(key, _)| !present.is_automatic(name, key))
         {
             entry["config"][key] = plain(value);
@@ -40,6 +46,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
                 None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
             },
             Item::Quota(entity, key) => {
+                // The quota of one named user goes under that user, and any other into a list.
                 match entity.get("user").filter(|user| entity.len() == 1 && *user != DEFAULT) {
                     Some(user) => file["users"][user]["quotas"][key] = plain(value),
                     None => {
@@ -68,6 +75,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
 
     for ((principal, rule), operations) in acls {
         let acl = acl_entry(rule, &operations);
+        // The format refuses a user whose own name begins with `User:`, so that one is a principal.
         match principal.strip_prefix("User:").filter(|user| !user.starts_with("User:")) {
             Some(user) => push(&mut file["users"][user]["acls"], acl),
             None => push(&mut file["principals"][principal]["acls"], acl),

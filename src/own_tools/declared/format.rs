@@ -1,4 +1,5 @@
-//! The form of a file, with the lines of its entries. `topics` and `users` are those of the Helm chart's values.
+//! The form of the YAML files that `vltava apply` reads, with the line numbers of their entries.
+//! `topics` and `users` have the same form as in the Helm chart's values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -87,11 +88,13 @@ pub(super) struct Link {
 /// Parses the YAML documents of a file. An error has the line number, but not the line's text, which
 /// may hold a secret.
 pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
+    // UTF-16 without a byte order mark can pass for UTF-8, but then has NUL characters.
     let text = encoding::decode(bytes)
         .filter(|text| !text.contains('\0'))
         .ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
 
     let mut options = Options::default();
+    // Quote no text in errors, and take neither `no` for a boolean nor `007` for a number.
     options.with_snippet = false;
     options.strict_booleans = true;
     options.leading_zero_numbers_as_strings = true;
@@ -103,26 +106,28 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
         budget.enforce_alias_anchor_ratio = false;
     }
 
-    let files =
+    let documents =
         serde_saphyr::from_str_multiple_with_options::<Option<File>, Vec<_>>(&text, options)
             .map_err(|error| {
                 let line = error.location().map_or(0, |location| location.line());
-                // Point out characters that are invisible, or that a word processor has put in.
-                let source =
-                    text.lines().nth((line as usize).saturating_sub(1)).unwrap_or_default();
-                let hint = match source
-                    .chars()
-                    .find(|letter| "\t\u{a0}\u{200b}\u{feff}“”‘’".contains(*letter))
-                {
-                    Some(odd) => format!(". The line has the character {}", odd.escape_default()),
-                    None => String::new(),
-                };
+                let hint = odd_character_hint(&text, line as usize);
                 format!(
                     "{path}:{line}: {}{hint}",
                     error.render_with_formatter(&serde_saphyr::UserMessageFormatter)
                 )
             })?;
-    Ok(files.into_iter().flatten().collect())
+    // An empty document is `None`.
+    Ok(documents.into_iter().flatten().collect())
+}
+
+/// Points out a character in the line with this number that is invisible, or that a word processor
+/// has put in. Returns an empty text if there is none.
+fn odd_character_hint(text: &str, line: usize) -> String {
+    let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+    match source.chars().find(|letter| "\t\u{a0}\u{200b}\u{feff}“”‘’".contains(*letter)) {
+        Some(odd) => format!(". The line has the character {}", odd.escape_default()),
+        None => String::new(),
+    }
 }
 
 /// Deserializes a list that may be null, as it is in YAML once its last entry has been removed.

@@ -78,25 +78,38 @@ pub(crate) fn plan(args: &[String]) -> i32 {
     })
 }
 
-/// Runs `vltava apply` and returns the exit code.
+/// Runs `vltava apply`, which changes the cluster to match the files, and returns the exit code.
+///
+/// Each round has the cluster validate the plan's steps, carries them out, and plans again, until no
+/// step is left.
 pub(crate) fn apply(args: &[String]) -> i32 {
     command::run(&APPLY, args, async |parsed, cluster| {
-        let (wanted, mut record, mut plan) = prepare(parsed, cluster, true).await?;
+        let needs_secrets = true;
+        let (wanted, mut record, mut plan) = prepare(parsed, cluster, needs_secrets).await?;
         say(&plan.text());
         for round in 0..ROUNDS_MAX {
-            let untouched = |failure: Failure| match round {
-                0 => Failure { why: format!("{}\nNothing has changed.", failure.why), ..failure },
-                _ => failure,
+            let is_first_round = round == 0;
+            let checked = match check_consent(parsed, &plan) {
+                Ok(()) => changing::rehearse(cluster, &wanted, &plan).await,
+                refused => refused,
             };
-            check_consent(parsed, &plan).map_err(untouched)?;
-            changing::rehearse(cluster, &wanted, &plan).await.map_err(untouched)?;
+            if let Err(mut failure) = checked {
+                if is_first_round {
+                    failure.why.push_str("\nNothing has changed.");
+                }
+                return Err(failure);
+            }
 
+            // Record the changes first, so that a later run knows of them even if this one is killed.
             record.write(cluster, &plan.during).await?;
-            changing::carry_out(cluster, &wanted, &plan, round == 0).await?;
+            // A cluster does not show its secrets, so all are sent once in each run.
+            changing::carry_out(cluster, &wanted, &plan, is_first_round).await?;
+
             plan = await_brokers(cluster, &wanted, &record, &plan.steps).await?;
             if plan.steps.is_empty() {
                 record.write(cluster, &plan.after).await?;
                 say("All brokers show the result.\n");
+                // `unmet` lists what the files ask for, but no step can do.
                 return Ok(if plan.unmet.is_empty() { 0 } else { DIFFERS });
             }
             say(&plan.text());
@@ -152,14 +165,15 @@ async fn await_brokers(
     let began = Instant::now();
     let mut confirmed = BTreeSet::new();
     loop {
-        // A broker may leave the cluster meanwhile.
+        // Find a broker that has not confirmed yet. List them anew, since one may leave meanwhile.
         let ids = cluster.node_ids().await?;
-        let waiting =
+        let unconfirmed =
             cluster.nodes().find(|node| ids.contains(&node.id) && !confirmed.contains(&node.id));
-        let Some((id, address)) = waiting.map(|node| (node.id, node.address())) else {
+        let Some((id, address)) = unconfirmed.map(|node| (node.id, node.address())) else {
             return make_plan(cluster, wanted, record).await;
         };
 
+        // If a plan from this broker's view repeats a step, the broker has not seen that step yet.
         cluster.ask_only(Some(address));
         let outcome = make_plan(cluster, wanted, record).await.and_then(|plan| {
             match plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action))) {

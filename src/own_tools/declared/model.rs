@@ -56,10 +56,6 @@ pub(crate) struct Rule {
 impl Rule {
     /// Converts the rule into an ACL for `principal`. The error names the word that is not valid.
     pub(crate) fn acl(&self, principal: String) -> Result<Acl, String> {
-        // The codes up to 1 are those of "unknown" and "any", which only filters have.
-        let check = |code: Option<i8>, word: &str, kind| {
-            code.filter(|code| *code > 1).ok_or(format!("an ACL has no {kind} '{word}'"))
-        };
         let resource = ResourceType::from_name(&self.resource).map(|resource| resource.code());
         let pattern = PatternType::from_name(&self.pattern)
             .filter(|pattern| *pattern != PatternType::Match)
@@ -69,10 +65,10 @@ impl Rule {
             PermissionType::from_name(&self.permission).map(|permission| permission.code());
 
         let codes = [
-            check(resource, &self.resource, "resource")?,
-            check(pattern, &self.pattern, "pattern")?,
-            check(operation, &self.operation, "operation")?,
-            check(permission, &self.permission, "permission")?,
+            concrete_code(resource, &self.resource, "resource")?,
+            concrete_code(pattern, &self.pattern, "pattern")?,
+            concrete_code(operation, &self.operation, "operation")?,
+            concrete_code(permission, &self.permission, "permission")?,
         ];
         Ok(Acl::new(codes, [self.name.clone(), principal, self.host.clone()]))
     }
@@ -80,7 +76,6 @@ impl Rule {
     pub(super) fn from_acl(acl: &Acl) -> Self {
         let [resource, pattern, operation, permission] =
             spelled(acl.codes()).map(|word| word.unwrap_or("Unknown"));
-        let decapitalize = |word: &str| word[..1].to_lowercase() + &word[1..];
         Self {
             resource: decapitalize(resource),
             name: acl.resource_name.clone(),
@@ -90,6 +85,16 @@ impl Rule {
             host: acl.host.clone(),
         }
     }
+}
+
+/// Returns the `code` of an ACL's `word`, or an error that names the `kind` of field. The codes up to
+/// 1 are those of "unknown" and "any", which only filters have.
+fn concrete_code(code: Option<i8>, word: &str, kind: &str) -> Result<i8, String> {
+    code.filter(|code| *code > 1).ok_or(format!("an ACL has no {kind} '{word}'"))
+}
+
+fn decapitalize(word: &str) -> String {
+    word[..1].to_lowercase() + &word[1..]
 }
 
 impl Item {

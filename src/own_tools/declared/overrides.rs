@@ -3,6 +3,9 @@
 //!
 //! Removing a line never deletes or unmasks records: such a setting stays until the values give it
 //! another value.
+//!
+//! [`Overrides`] records which settings were *given* to a topic, and what each replaced. A topic is
+//! *adopted* if it existed, with other settings, before the values named it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +66,7 @@ impl Change {
 }
 
 /// Normalizes the value of a topic setting to the form in which brokers describe it.
-pub(super) fn spelled(name: &str, text: &str) -> String {
+pub(super) fn normalized(name: &str, text: &str) -> String {
     let key = keys::find(keys::TOPIC, name);
     let parsed = key.and_then(|key| parse_value(name, key.kind, key.validator, text).ok());
     parsed.map_or_else(|| text.to_owned(), |value| value.to_string())
@@ -73,7 +76,7 @@ impl Overrides {
     /// Starts the record of a topic that exists with the settings `current`, and is new in the values.
     pub(crate) fn for_existing(current: &Settings, wanted: &Settings) -> Self {
         let is_adopted =
-            wanted.iter().any(|(key, text)| current.get(key) != Some(&spelled(key, text)));
+            wanted.iter().any(|(key, text)| current.get(key) != Some(&normalized(key, text)));
         Self { is_adopted, ..Self::default() }
     }
 
@@ -92,19 +95,17 @@ impl Overrides {
             return change;
         }
 
+        // Set each wanted value. The record for the time of the change lists the old given values too,
+        // since the topic may have any of them if the change is interrupted.
         for (key, text) in wanted.into_iter().flatten() {
-            let value = spelled(key, text);
+            let value = normalized(key, text);
             let before = current.get(key).filter(|present| **present != value).cloned();
-            let given = change
-                .during
-                .given
-                .entry(key.clone())
-                .or_insert(Given { before, values: BTreeSet::new() });
+            let first_given = Given { before, values: BTreeSet::new() };
+            let given = change.during.given.entry(key.clone()).or_insert(first_given);
             given.values.insert(value.clone());
-            change
-                .after
-                .given
-                .insert(key.clone(), Given { values: [value].into(), ..given.clone() });
+
+            let finally_given = Given { values: [value].into(), ..given.clone() };
+            change.after.given.insert(key.clone(), finally_given);
             change.values.insert(key.clone(), Some(text.clone()));
         }
 
@@ -115,6 +116,7 @@ impl Overrides {
                 continue;
             }
             if current.get(key).is_some_and(|present| given.values.contains(present)) {
+                // Try taking it back, and compare the settings with and without it.
                 let with = change.applied_to(current);
                 change.values.insert(key.clone(), given.before.clone());
                 if !is_harmless(key, &with, &change.applied_to(current), defaults) {
@@ -129,8 +131,8 @@ impl Overrides {
     }
 }
 
-/// Whether a topic keeps and protects its records as well with the settings `without` as with the
-/// settings `with`, which differ in `key`. Limits of retention count as harmful to change unless
+/// Whether a topic retains and protects its records at least as well with the settings `without` as
+/// with the settings `with`, which differ in `key`. A change of retention counts as harmful unless
 /// the brokers' `defaults` are known.
 pub(super) fn is_harmless(
     key: &str,
@@ -138,13 +140,14 @@ pub(super) fn is_harmless(
     without: &Settings,
     defaults: Option<&Config>,
 ) -> bool {
+    // Applies `rule` to the effective configurations before and after.
     let holds = |rule: fn(&LogConfig, &LogConfig) -> bool| {
         defaults.is_some_and(|config| {
             rule(&LogConfig::lenient(config, with), &LogConfig::lenient(config, without))
         })
     };
     match key {
-        // A negative limit is no limit, and so the largest.
+        // A negative limit is no limit. The cast to unsigned makes it the largest.
         "retention.ms" => {
             holds(|old, new| new.retention_ms.cast_unsigned() >= old.retention_ms.cast_unsigned())
         }
@@ -157,14 +160,19 @@ pub(super) fn is_harmless(
         "min.compaction.lag.ms" => {
             holds(|old, new| !new.compact || new.min_compaction_lag_ms >= old.min_compaction_lag_ms)
         }
+        // The new policy must not begin to delete or to compact.
         "cleanup.policy" => {
             holds(|old, new| (old.delete || !new.delete) && (old.compact || !new.compact))
         }
+        // Masks hide fields of records from some readers. The strategy selects the schemas that mark
+        // these fields, so it matters only in a masked topic.
         _ if key.ends_with(".subject.name.strategy") => !with.contains_key("masked.tags"),
         masks::EXCEPT => false,
         _ if LASTING.contains(&key) || masks::DETAILS.contains(&key) => {
+            // Such a setting may go only if it is switched off anyway.
             with.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
         }
+        // This setting lists masked fields that a topic's Iceberg table shows, so it may only go.
         _ => key != tables::UNMASKED_TAGS || !without.contains_key(key),
     }
 }

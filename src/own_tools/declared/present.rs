@@ -1,4 +1,7 @@
 //! Reads what a cluster has. It asks only for the kinds that are needed, so that a tenant's permissions may suffice.
+//!
+//! `vltava apply` makes a cluster match YAML files. An [`Item`] is one thing that they can declare,
+//! such as a topic, an ACL, or a *link*, over which topics are mirrored from another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +65,11 @@ pub(crate) fn with_source(described: Vec<settings::Setting>, source: ConfigSourc
         .collect()
 }
 
+/// Whether `named` has an item of a kind, or is `None`, which stands for everything.
+fn needs_kind(named: Option<&BTreeSet<&Item>>, is_of_kind: fn(&Item) -> bool) -> bool {
+    named.is_none_or(|items| items.iter().any(|item| is_of_kind(item)))
+}
+
 impl Present {
     /// Reads the cluster's topics, and the kinds of items that occur in `named`. Reads everything if
     /// `named` is `None`.
@@ -69,54 +77,34 @@ impl Present {
         cluster: &mut Cluster,
         named: Option<&BTreeSet<&Item>>,
     ) -> Result<Self, ClientError> {
-        let needs = |is_of_kind: fn(&Item) -> bool| {
-            named.is_none_or(|items| items.iter().any(|item| is_of_kind(item)))
-        };
         let mut present = Self {
             is_vltava: identity::is_vltava(&*cluster.any().await?).await?,
             ..Self::default()
         };
 
-        for topic in cluster.metadata(None, false).await?.topics {
-            // A partition that moves has more replicas for a while.
-            let replicas = topic
-                .partitions
-                .iter()
-                .filter_map(|partition| partition.replica_nodes.len().try_into().ok())
-                .min();
-            let partitions = topic.partitions.len().try_into().ok();
-            if let Some(name) = topic.name {
-                present.topics.insert(name, Topic { partitions, replicas, ..Topic::default() });
-            }
-        }
-        let names: Vec<_> = present
-            .topics
-            .keys()
-            .filter(|&name| named.is_none_or(|items| items.contains(&Item::Topic(name.clone()))))
-            .cloned()
-            .collect();
-        for (name, config) in own_settings(cluster, &names).await? {
-            present.topics.entry(name).or_default().config = config;
-        }
+        present.read_topics(cluster, named).await?;
 
         // A user who may not describe the cluster can still manage topics and users.
         if let Err(error) = present.read_cluster(cluster).await {
             let is_denied = error.code() == Some(ErrorCode::ClusterAuthorizationFailed);
-            if !is_denied
-                || needs(|item| matches!(item, Item::Limit(_) | Item::Link(_) | Item::Quota(..)))
-            {
+            let is_needed = needs_kind(named, |item| {
+                matches!(item, Item::Limit(_) | Item::Link(_) | Item::Quota(..))
+            });
+            if !is_denied || is_needed {
                 return Err(error);
             }
         }
 
-        if needs(|item| matches!(item, Item::Acl(_) | Item::Password(..))) {
+        // ACLs and passwords only exist or not, so their value is empty.
+        if needs_kind(named, |item| matches!(item, Item::Acl(_) | Item::Password(..))) {
+            // This is `None` if the cluster has no authorizer.
             let described = acls::all(cluster).await?;
             present.has_acls = described.is_some();
-            present
-                .items
-                .extend(described.into_iter().flatten().map(|acl| (Item::Acl(acl), String::new())));
+            for acl in described.into_iter().flatten() {
+                present.items.insert(Item::Acl(acl), String::new());
+            }
         }
-        if needs(|item| matches!(item, Item::Password(..))) {
+        if needs_kind(named, |item| matches!(item, Item::Password(..))) {
             for (user, mechanisms) in users::all(cluster).await? {
                 for mechanism in &mechanisms {
                     present.items.insert(
@@ -129,24 +117,54 @@ impl Present {
         Ok(present)
     }
 
+    /// Reads the size of all topics, and the own settings of those in `named`, or of all if it is `None`.
+    async fn read_topics(
+        &mut self,
+        cluster: &mut Cluster,
+        named: Option<&BTreeSet<&Item>>,
+    ) -> Result<(), ClientError> {
+        for topic in cluster.metadata(None, false).await?.topics {
+            // Take the smallest count, because a partition that moves has more replicas for a while.
+            let replicas = topic
+                .partitions
+                .iter()
+                .filter_map(|partition| partition.replica_nodes.len().try_into().ok())
+                .min();
+            let partitions = topic.partitions.len().try_into().ok();
+            if let Some(name) = topic.name {
+                self.topics.insert(name, Topic { partitions, replicas, ..Topic::default() });
+            }
+        }
+
+        let mut names: Vec<_> = self.topics.keys().cloned().collect();
+        if let Some(items) = named {
+            names.retain(|name| items.contains(&Item::Topic(name.clone())));
+        }
+        for (name, config) in own_settings(cluster, &names).await? {
+            self.topics.entry(name).or_default().config = config;
+        }
+        Ok(())
+    }
+
     /// Reads what needs DescribeConfigs on the cluster: the brokers' defaults, the quotas, and on
     /// Vltava also the rules, tenants' limits, links and mirrors.
     async fn read_cluster(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
-        let inherited = keys::TOPIC
+        // Ask the first broker for the settings from which topics take their defaults.
+        let broker_id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
+        let topic_defaults = keys::TOPIC
             .iter()
             .flat_map(|key| keys::topic_synonyms(key.name))
             .map(|synonym| synonym.name);
         let names =
-            Vec::from_iter(inherited.chain(["num.partitions", "default.replication.factor"]));
-        let defaults = settings::values(cluster, settings::BROKER, &id, &names).await?;
+            Vec::from_iter(topic_defaults.chain(["num.partitions", "default.replication.factor"]));
+        let defaults = settings::values(cluster, settings::BROKER, &broker_id, &names).await?;
         self.defaults =
             Some(defaults.into_iter().filter_map(|(key, value)| Some((key, value?))).collect());
 
         for quota in quotas::describe(cluster, &Default::default()).await? {
-            let entity = Settings::from_iter(
-                quota.entity.into_iter().map(|(kind, name)| (kind, name.unwrap_or(DEFAULT.into()))),
-            );
+            let names =
+                quota.entity.into_iter().map(|(kind, name)| (kind, name.unwrap_or(DEFAULT.into())));
+            let entity = Settings::from_iter(names);
             for (key, value) in quota.values {
                 self.items.insert(Item::Quota(entity.clone(), key), value.to_string());
             }
@@ -155,6 +173,7 @@ impl Present {
             return Ok(());
         }
 
+        // Rules for topics and tenants' limits are stored as dynamic settings of all brokers.
         let cluster_wide = settings::describe(cluster, settings::BROKER, "", Scope::All).await?;
         for (key, value) in with_source(cluster_wide, ConfigSource::DynamicDefaultBroker) {
             if is_rule(&key) || tenants::prefix_in(&key).is_some() {
@@ -164,6 +183,7 @@ impl Present {
 
         for link in mirrors::list(cluster).await? {
             let name = link.name.clone();
+            // The settings that mirrored topics copy from their source.
             let synced = link.filter("topic.properties");
             for (key, value) in &link.settings {
                 self.items.insert(Item::LinkSetting(name.clone(), key.clone()), value.clone());
@@ -171,12 +191,9 @@ impl Present {
             self.items.insert(Item::Link(name.clone()), String::new());
             self.links.insert(name, (link, synced));
         }
-        self.mirrors.extend(
-            mirrors::stored(cluster, None)
-                .await?
-                .into_iter()
-                .map(|stored| (stored.topic, stored.mirror)),
-        );
+        for stored in mirrors::stored(cluster, None).await? {
+            self.mirrors.insert(stored.topic, stored.mirror);
+        }
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! The record of what earlier runs of `apply` have created. It is kept in a compacted topic, so that
 //! it works with Apache Kafka too.
 //!
+//! An *owner* is a name that a set of files declares, so that several teams can manage one cluster.
 //! Each item of each owner has its own key, so runs at the same time cannot erase each other's notes on other items.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,7 @@ pub(super) type Notes = BTreeMap<Item, Overrides>;
 
 /// The contents of the state topic, seen by one owner.
 pub(super) struct Record {
-    place: TopicPartition,
+    partition: TopicPartition,
     owner: String,
     /// Whether the state topic exists.
     exists: bool,
@@ -44,7 +45,7 @@ impl Record {
     #[cfg(test)]
     pub(super) fn empty() -> Self {
         Self {
-            place: TopicPartition::new("record", 0),
+            partition: TopicPartition::new("record", 0),
             owner: "default".to_owned(),
             exists: false,
             own: Notes::new(),
@@ -52,21 +53,22 @@ impl Record {
         }
     }
 
-    /// Reads the record from `topic`. A topic that does not exist gives an empty record.
+    /// Reads the record from `topic`, and divides its items into those of `owner` and those of others.
+    /// A topic that does not exist gives an empty record.
     pub(super) async fn read(
         cluster: &mut Cluster,
         topic: &str,
         owner: &str,
     ) -> Result<Self, Failure> {
-        let place = TopicPartition::new(topic, 0);
+        let partition = TopicPartition::new(topic, 0);
         let stored = cluster
-            .retry(async |cluster| read_latest_values(cluster, &place).await)
+            .retry(async |cluster| read_latest_values(cluster, &partition).await)
             .await
             .map_err(|error| state_topic_failure(topic, error))?;
 
         let exists = stored.is_some();
         let mut record = Self {
-            place,
+            partition,
             owner: owner.to_owned(),
             exists,
             own: Notes::new(),
@@ -98,37 +100,47 @@ impl Record {
     ) -> Result<(), Failure> {
         let changed = notes.keys().filter(|item| self.own.get(item) != notes.get(item));
         let removed = self.own.keys().filter(|item| !notes.contains_key(item));
-        let mut left = Vec::from_iter(changed.chain(removed)).into_iter().peekable();
+        let mut to_write = Vec::from_iter(changed.chain(removed)).into_iter().peekable();
 
-        let place = &self.place;
-        if left.peek().is_some() && !self.exists {
+        let partition = &self.partition;
+        // The topic has one partition, and up to three replicas. Another run may have just created it.
+        if to_write.peek().is_some() && !self.exists {
             self.exists = true;
             let replicas = cluster.node_ids().await?.len().min(3) as i16;
-            let new =
-                topics::new(&place.topic, 1, replicas, [("cleanup.policy", "compact".to_owned())]);
+            let new = topics::new(
+                &partition.topic,
+                1,
+                replicas,
+                [("cleanup.policy", "compact".to_owned())],
+            );
             match cluster.call(&topics::create_request(vec![new], TIMEOUT_MS)).await {
                 Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
-                    return Err(state_topic_failure(&place.topic, error));
+                    return Err(state_topic_failure(&partition.topic, error));
                 }
                 _ => {}
             }
         }
 
-        while left.peek().is_some() {
+        while to_write.peek().is_some() {
             let mut batch = BatchBuilder::new();
             let now = Clock::System.now();
-            while let Some(item) = left.next_if(|_| batch.size_so_far() < BATCH_BYTES) {
+            while batch.size_so_far() < BATCH_BYTES
+                && let Some(item) = to_write.next()
+            {
                 let key = encode(&(&self.owner, item));
+                // A removed item has no value, which makes a tombstone.
                 let value = notes.get(item).map(encode);
                 batch.append(now, Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
             }
+
             let batch = batch.build();
             let sending = cluster.retry(async |cluster| {
-                topics::find(cluster, &place.topic).await.map_err(|_| no_leader())?;
-                let leader = cluster.connect_to_leader(&place.topic, 0).await?;
-                produce::send(&*leader, Target::from(place), batch.clone(), TIMEOUT_MS).await
+                // A new topic may be unknown for a moment, so turn that into a retriable error.
+                topics::find(cluster, &partition.topic).await.map_err(|_| no_leader())?;
+                let leader = cluster.connect_to_leader(&partition.topic, 0).await?;
+                produce::send(&*leader, Target::from(partition), batch.clone(), TIMEOUT_MS).await
             });
-            sending.await.map_err(|error| state_topic_failure(&place.topic, error))?;
+            sending.await.map_err(|error| state_topic_failure(&partition.topic, error))?;
         }
         self.own.clone_from(notes);
         Ok(())
@@ -143,25 +155,30 @@ fn state_topic_failure(topic: &str, error: ClientError) -> Failure {
     }
 }
 
-/// The last value of each key; none if the topic does not exist.
+/// Reads a whole partition, and returns the last value of each key that has no tombstone after it.
+/// Returns `None` if the topic does not exist.
 async fn read_latest_values(
     cluster: &mut Cluster,
-    place: &TopicPartition,
+    partition: &TopicPartition,
 ) -> Result<Option<BTreeMap<Vec<u8>, Vec<u8>>>, ClientError> {
-    match topics::find(cluster, &place.topic).await {
+    match topics::find(cluster, &partition.topic).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
         found => found?,
     };
-    let mut next = list_offset(cluster, place, EARLIEST, 0).await?;
-    let end = list_offset(cluster, place, LATEST, 0).await?;
-    let leader = cluster.connect_to_leader(&place.topic, 0).await?;
+
+    let read_uncommitted = 0;
+    let mut next = list_offset(cluster, partition, EARLIEST, read_uncommitted).await?;
+    let end = list_offset(cluster, partition, LATEST, read_uncommitted).await?;
+    let leader = cluster.connect_to_leader(&partition.topic, 0).await?;
 
     let mut values = BTreeMap::new();
     while next < end {
-        let request = fetch::request([Target::from(place).read_from(next, 4 << 20)]);
+        let request = fetch::request([Target::from(partition).read_from(next, 4 << 20)]);
         let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
-        let before = next;
         ClientError::check(data.error_code, None)?;
+
+        // `each_record` advances `next`.
+        let before = next;
         let read = each_record::<()>(
             &data.records.unwrap_or_default(),
             &mut next,
@@ -176,6 +193,7 @@ async fn read_latest_values(
             },
         );
         read.map_err(|error| ClientError::Protocol(error.to_string()))?;
+        // The fetch has brought nothing. Fail with an error that the caller retries.
         if next == before {
             return Err(no_leader());
         }

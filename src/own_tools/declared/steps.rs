@@ -1,11 +1,17 @@
-//! The steps from what a cluster has to what the files declare, and the consent that each needs. Pure.
+//! The steps from what a cluster has to what the files of `vltava apply` declare. Pure.
+//!
+//! An [`Item`] is one declared thing, and the *record* lists the items that earlier runs have created.
+//! A step may *need* an option as consent: `--prune` to remove, `--allow-loss` if records may be
+//! deleted, and `--allow-unmask` if fields that are hidden (*masked*) may become visible. A *link*
+//! connects to another cluster, and a *mirror* is a topic that is copied over it. *Limits* are the
+//! rules that new topics must keep, and the quotas of *tenants*, which are prefixes of topic names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::Settings;
 use super::model::{Item, Topic};
-use super::overrides::{LATE, Overrides, is_harmless, spelled};
+use super::overrides::{LATE, Overrides, is_harmless, normalized};
 use super::present::Present;
 use super::record::{Notes, Record};
 use super::wanted::Wanted;
@@ -14,7 +20,7 @@ use vltava_config::{Config, Overlay, master_key};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{masks, tables};
 use vltava_protocol::mirrors::link::{
-    ACCEPT_MASKED, FOLLOW_LOSSES, Link, REPLACE_MASKED, TOPIC_CONFIG,
+    ACCEPT_MASKED, FOLLOW_LOSSES, Filter, Link, REPLACE_MASKED, TOPIC_CONFIG,
 };
 use vltava_protocol::mirrors::state::Handover;
 use vltava_protocol::tenants;
@@ -75,22 +81,15 @@ impl Plan {
         let config = present.defaults.as_ref().map(|defaults| {
             Config::combined([]).with_overlay(Overlay::new(Some(&limits), Some(defaults)))
         });
-        let links = wanted.items.keys().filter_map(|item| match item {
-            Item::Link(name) => Some(wanted.link(name)),
-            _ => None,
-        });
-        let links = Vec::from_iter(links.map(|link| (link.filter("topics"), link)));
-        // Whether a link will create this topic as a mirror, so that `apply` must not.
-        let is_awaited = |name: &str| {
-            links.iter().any(|(filter, link)| {
-                let matches_filter = link
-                    .prefix()
-                    .and_then(|prefix| name.strip_prefix(prefix))
-                    .is_some_and(|source_name| filter.matches(source_name));
-                matches_filter
-                    || wanted.items.contains_key(&Item::Mirror(link.name.clone(), name.to_owned()))
-            })
-        };
+
+        // The declared links, each with its filter of topics to mirror.
+        let mut links = Vec::new();
+        for item in wanted.items.keys() {
+            if let Item::Link(name) = item {
+                let link = wanted.link(name);
+                links.push((link.filter("topics"), link));
+            }
+        }
 
         for (name, topic) in &wanted.topics {
             let item = Item::Topic(name.clone());
@@ -103,7 +102,7 @@ impl Plan {
                     record.own.get(&item),
                     config.as_ref(),
                 ),
-                None if is_awaited(name) => {
+                None if will_be_mirrored(name, &links, wanted) => {
                     plan.unmet.push(format!("{item} gets its settings when its mirror has begun"))
                 }
                 None => plan.create_topic(item, topic),
@@ -124,15 +123,16 @@ impl Plan {
     /// Adds a step for each declared item, other than topics, that the cluster lacks or has with
     /// another value.
     fn add_items(&mut self, wanted: &Wanted, present: &Present) -> Result<(), String> {
-        let copied = BTreeSet::from_iter(
-            present
-                .mirrors
-                .iter()
-                .map(|(name, mirror)| (&mirror.link, mirror.name_at_source(name))),
-        );
+        // Each topic that is or was mirrored, as its link and its name at the source.
+        let mut mirrored = BTreeSet::new();
+        for (name, mirror) in &present.mirrors {
+            mirrored.insert((&mirror.link, mirror.name_at_source(name)));
+        }
+
         for (item, value) in &wanted.items {
             let current = present.items.get(item);
             let mut needs = Vec::new();
+            // Record every declared item, even one that needs no step.
             self.during.entry(item.clone()).or_default();
             self.after.entry(item.clone()).or_default();
 
@@ -150,13 +150,14 @@ impl Plan {
                     );
                 }
                 // This topic is or was mirrored already. A mirror that somebody has stopped stays so.
-                Item::Mirror(link, _) if copied.contains(&(link, value.as_str())) => continue,
+                Item::Mirror(link, _) if mirrored.contains(&(link, value.as_str())) => continue,
                 Item::Mirror(_, topic) if present.topics.contains_key(topic) => {
                     self.unmet.push(format!(
                         "{item}: the topic exists, so only `cluster-mirrors --start` starts it"
                     ));
                     continue;
                 }
+                // Allowing access to a tag reveals the fields that are masked by it.
                 Item::Acl(acl) if acl.is_of_tags() && !item.is_denial() => needs.push(UNMASK),
                 Item::LinkSetting(link, key) => needs = link_needs(present, link, key, Some(value)),
                 _ => {}
@@ -180,17 +181,20 @@ impl Plan {
             }
 
             // Whether the files still have the user, link or other entry that the item belongs to.
-            let is_named = wanted.entries.contains(&item.entry());
+            let has_entry = wanted.entries.contains(&item.entry());
             let is_password = matches!(item, Item::Password(..));
-            let mut needs = if !is_named || is_password { vec![PRUNE] } else { Vec::new() };
+            // Removing a password, or a part of an entry that has left the files, needs `--prune`.
+            let mut needs = if !has_entry || is_password { vec![PRUNE] } else { Vec::new() };
             match item {
                 _ if !record.own.contains_key(item) => {
-                    if is_named && !is_password {
+                    if has_entry && !is_password {
                         self.extra.push(format!("{item} is not in the files"));
                     }
                     continue;
                 }
                 Item::Link(link) => {
+                    // The link is in use while it copies a topic, or has yet to stop the writes to that
+                    // topic at the source after a failover.
                     let busy = present.mirrors.iter().find(|(name, mirror)| {
                         mirror.link == *link
                             && (present.running(name).is_some()
@@ -202,14 +206,17 @@ impl Plan {
                         ));
                     }
                 }
-                Item::LinkSetting(..) if !is_named => continue,
+                // The setting goes with its link.
+                Item::LinkSetting(..) if !has_entry => continue,
                 Item::LinkSetting(link, key) => needs = link_needs(present, link, key, None),
+                // Removing a denial of a tag may reveal the fields that are masked by it.
                 Item::Acl(acl) if acl.is_of_tags() && item.is_denial() => needs.push(UNMASK),
                 _ => {}
             }
             self.push(item, Action::Remove, needs);
         }
 
+        // No step stops a mirror, so one that has left the files stays in the record.
         for item in record.own.keys().filter(|item| !wanted.items.contains_key(item)) {
             if matches!(item, Item::Mirror(_, topic) if present.running(topic).is_some()) {
                 self.extra.push(format!(
@@ -242,7 +249,8 @@ impl Plan {
         let given = Overrides::default().change(&Settings::new(), Some(&topic.config), None);
         let mut first = topic.clone();
         first.config.retain(|key, _| !LATE.contains(&key.as_str()));
-        let needs = tables::unmasked_in(&topic.config).map(|_| UNMASK);
+        let needs =
+            if tables::unmasked_in(&topic.config).next().is_some() { Some(UNMASK) } else { None };
         self.push(&item, Action::Create(first), needs);
         self.during.insert(item, given.during);
     }
@@ -263,9 +271,11 @@ impl Plan {
             .cloned()
             .unwrap_or_else(|| Overrides::for_existing(&current.config, &topic.config));
         let mut change = overrides.change(&current.config, Some(&topic.config), defaults);
+
+        // Keep only real changes, and none of a setting that the cluster manages by itself.
         change.values.retain(|key, value| {
-            let differs = value.as_ref().map(|text| spelled(key, text))
-                != current.config.get(key).map(|text| spelled(key, text));
+            let differs = value.as_ref().map(|text| normalized(key, text))
+                != current.config.get(key).map(|text| normalized(key, text));
             let is_automatic = present.is_automatic(name, key);
             if differs && is_automatic && topic.config.contains_key(key) {
                 self.unmet
@@ -274,15 +284,16 @@ impl Plan {
             differs && !is_automatic
         });
 
+        // Remark on the topic's settings that stay although the files do not declare them.
         let is_mirror = present.mirrors.contains_key(name);
         for (key, value) in &current.config {
-            if change.kept.contains(key) {
-                self.extra.push(format!("{item} keeps {key}, which protects its records: give another value to change it"));
-            } else if !(topic.config.contains_key(key)
+            let is_accounted_for = topic.config.contains_key(key)
                 || change.values.contains_key(key)
                 || is_mirror
-                || present.is_automatic(name, key))
-            {
+                || present.is_automatic(name, key);
+            if change.kept.contains(key) {
+                self.extra.push(format!("{item} keeps {key}, which protects its records: give another value to change it"));
+            } else if !is_accounted_for {
                 self.extra.push(format!("{item}: {key}={value} is not in the files"));
             }
         }
@@ -296,29 +307,37 @@ impl Plan {
             self.push(&item, Action::Alter(old_and_new.collect()), needs);
         }
 
-        match topic.partitions.zip(current.partitions).filter(|(wanted, count)| wanted != count) {
-            Some((wanted, count)) if wanted > count && present.running(name).is_none() => {
-                self.push(&item, Action::Grow(wanted), [])
-            }
-            Some((wanted, count)) => {
-                self.unmet.push(format!("{item} has {count} partitions, and cannot get {wanted}"))
-            }
-            None => {}
-        }
-        if let Some((wanted, count)) =
-            topic.replicas.zip(current.replicas).filter(|(wanted, count)| wanted != count)
-        {
-            self.unmet.push(format!(
-                "{item} has {count} replicas, not {wanted}: `reassign-partitions` changes that"
-            ));
-        }
+        self.resize_topic(name, topic, current, present);
 
         self.during.insert(item.clone(), change.during);
         self.after.insert(item, change.after);
     }
 
+    /// Adds the step that gives the topic `current` the partitions of the declared `topic`. Remarks on
+    /// any other difference in size: no step removes partitions, grows a mirror, or changes replicas.
+    fn resize_topic(&mut self, name: &str, topic: &Topic, current: &Topic, present: &Present) {
+        let item = Item::Topic(name.to_owned());
+        if let (Some(wanted), Some(count)) = (topic.partitions, current.partitions)
+            && wanted != count
+        {
+            if wanted > count && present.running(name).is_none() {
+                self.push(&item, Action::Grow(wanted), []);
+            } else {
+                self.unmet.push(format!("{item} has {count} partitions, and cannot get {wanted}"));
+            }
+        }
+
+        if let (Some(wanted), Some(count)) = (topic.replicas, current.replicas)
+            && wanted != count
+        {
+            self.unmet.push(format!(
+                "{item} has {count} replicas, not {wanted}: `reassign-partitions` changes that"
+            ));
+        }
+    }
+
     /// Checks the topics against the rules and the tenants' limits that will be in force after the
-    /// steps. A rehearsal cannot do that, since the cluster knows only the present ones.
+    /// steps. The cluster cannot validate that in advance, since it knows only the present ones.
     fn check_limits(
         &self,
         wanted: &Wanted,
@@ -328,6 +347,7 @@ impl Plan {
     ) -> Result<(), String> {
         let rules = TopicRules::of(config);
 
+        // Apply each step to a copy of the topics, and check the result.
         let mut after = present.topics.clone();
         for Step { item, action, .. } in &self.steps {
             let Item::Topic(name) = item else { continue };
@@ -336,16 +356,17 @@ impl Plan {
                 Action::Create(new) => topic.clone_from(new),
                 Action::Grow(count) => topic.partitions = Some(*count),
                 Action::Alter(changes) => {
-                    topic.config.retain(|key, _| !changes.contains_key(key));
-                    topic.config.extend(
-                        changes
-                            .iter()
-                            .filter_map(|(key, [_, new])| Some((key.clone(), new.clone()?))),
-                    );
+                    for (key, [_, new]) in changes {
+                        match new {
+                            Some(value) => topic.config.insert(key.clone(), value.clone()),
+                            None => topic.config.remove(key),
+                        };
+                    }
                 }
                 Action::Set(..) | Action::Remove => {}
             }
 
+            // An existing topic may go on breaking a rule that it breaks already.
             let broken = rules.as_ref().and_then(|rules| {
                 let new = for_rules(name, topic, present);
                 match present.topics.get(name) {
@@ -366,11 +387,11 @@ impl Plan {
                 .filter(|(name, _)| name.starts_with(prefix))
                 .map(|(name, topic)| for_rules(name, topic, present).partitions)
                 .sum();
-            let grows = |step: &&Step| {
+            let last_growing = self.steps.iter().rfind(|step| {
                 matches!(&step.item, Item::Topic(name) if name.starts_with(prefix))
                     && matches!(step.action, Action::Create(_) | Action::Grow(_))
-            };
-            if let Some(step) = self.steps.iter().rfind(grows)
+            });
+            if let Some(step) = last_growing
                 && limit.parse().is_ok_and(|limit: usize| sum > limit)
             {
                 return Err(wanted
@@ -384,6 +405,18 @@ impl Plan {
         let remarks = self.unmet.iter().chain(&self.extra).map(|line| format!("! {line}\n"));
         self.steps.iter().map(|step| format!("{step}\n")).chain(remarks).collect()
     }
+}
+
+/// Whether one of `links` will create the topic `name` as a mirror, so that `apply` must not.
+fn will_be_mirrored(name: &str, links: &[(Filter, Link)], wanted: &Wanted) -> bool {
+    links.iter().any(|(filter, link)| {
+        let matches_filter = link
+            .prefix()
+            .and_then(|prefix| name.strip_prefix(prefix))
+            .is_some_and(|source_name| filter.matches(source_name));
+        matches_filter
+            || wanted.items.contains_key(&Item::Mirror(link.name.clone(), name.to_owned()))
+    })
 }
 
 /// Describes a topic as the rules see it. A size that the files leave out is the brokers' default.
@@ -431,15 +464,16 @@ fn may_lose_records(before: &Settings, after: &Settings, defaults: Option<&Confi
             && !is_harmless(key, before, after, defaults.or(stand_in.as_ref()))
     });
 
-    let is_on = |settings: &Settings, key: &str| {
-        settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    };
     let ends_tiering =
         is_on(before, "remote.storage.enable") && !is_on(after, "remote.storage.enable");
     let enables_loss = ["remote.log.delete.on.disable", "unclean.leader.election.enable"]
         .iter()
         .any(|key| is_on(after, key) && !is_on(before, key));
     retains_less || ends_tiering || enables_loss
+}
+
+fn is_on(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Whether a topic protects its data less if its settings change from `before` to `after`.
@@ -451,6 +485,7 @@ fn may_reveal_data(before: &Settings, after: &Settings) -> bool {
         masks::listed(before, masks::MASKED_TAGS).contains(tag)
             && !masks::listed(before, masks::PSEUDONYM_TAGS).contains(tag)
     });
+
     let unmasks_table =
         tables::unmasked_in(after).any(|tag| tables::unmasked_in(before).all(|old| old != tag));
     let ends_encryption = before.get(ENCRYPTION_KEY) != after.get(ENCRYPTION_KEY)
@@ -473,7 +508,9 @@ fn link_needs(
     let Some((before, synced)) = present.links.get(name) else { return Vec::new() };
     let mut after = Link::clone(before);
     after.settings.remove(key);
-    after.settings.extend(value.map(|value| (key.to_owned(), value.clone())));
+    if let Some(value) = value {
+        after.settings.insert(key.to_owned(), value.clone());
+    }
     let will_sync = after.filter("topic.properties");
 
     let accepts_losses =

@@ -1,4 +1,7 @@
-//! Reads the files, and checks all that needs no cluster.
+//! Reads the YAML files of `vltava plan` and `apply`, and checks all that needs no cluster.
+//!
+//! Each declared thing becomes an [`Item`]. The files may name an *owner*, so that several sets of
+//! files can manage one cluster. A *reference*, `${env:NAME}` or `${file:PATH}`, stands for a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,6 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
+use super::format::Named;
 use super::model::{Item, Items, Rule, Topic};
 use super::{Settings, format};
 use crate::kubernetes::disks;
@@ -46,7 +50,8 @@ impl Wanted {
     pub(super) fn read(paths: &[String], needs_secrets: bool) -> Result<Self, String> {
         let mut files = Vec::new();
         for path in paths {
-            find_files(Path::new(path), 0, &mut files)
+            let depth = 0;
+            find_files(Path::new(path), depth, &mut files)
                 .map_err(|error| format!("{path}: {error}"))?;
         }
         if files.is_empty() {
@@ -69,6 +74,7 @@ impl Wanted {
             }
         }
 
+        // All documents that name an owner must name the same one.
         wanted.owner = owners.pop_first().unwrap_or_else(|| "default".to_owned());
         match owners.first() {
             Some(other) => Err(format!(
@@ -149,12 +155,16 @@ impl Wanted {
         self.add(Item::Topic(name), line, String::new())
     }
 
-    /// Adds everything that one YAML document declares.
+    /// Adds everything that one YAML document declares. Stops at the first mistake, whose line number
+    /// is in the error.
     fn add_file(&mut self, file: format::File) -> Checked {
-        for (name, line, topic) in file.topics.0 {
+        let Named(topics) = file.topics;
+        for (name, line, topic) in topics {
             self.add_topic(name, line, topic)?;
         }
-        for (name, line, principal) in file.principals.0 {
+
+        let Named(principals) = file.principals;
+        for (name, line, principal) in principals {
             if !name.contains(':') {
                 return Err((
                     line,
@@ -164,6 +174,7 @@ impl Wanted {
             self.add_acls(&name, principal.acls)?;
         }
 
+        // A quota is one mapping with both the names that it applies to and its values.
         for Spanned { value, referenced, .. } in file.quotas {
             let (entity, values): (Settings, Settings) =
                 value.into_iter().partition(|(key, _)| ENTITIES.contains(&key.as_str()));
@@ -178,32 +189,43 @@ impl Wanted {
             }
         }
 
-        for (name, line, text) in file.rules.0 {
+        // A rule restricts the topics that may be created. It is stored as a setting of all brokers.
+        let Named(rules) = file.rules;
+        for (name, line, text) in rules {
             let key = format!("{}{name}", topic_rules::PREFIX);
             topic_rules::validate(&key, &text, false).map_err(|why| (line, why))?;
             self.add(Item::Limit(key), line, text.trim().to_owned())?;
         }
-        for (prefix, line, tenant) in file.tenants.0 {
-            let disk = tenant
-                .disk
-                .as_deref()
-                .map(disks::bytes)
-                .transpose()
-                .map_err(|failure| (line, failure.why))?;
-            for (start, limit) in
-                [(tenants::DISK, disk), (tenants::PARTITIONS, tenant.partitions.map(u128::from))]
-            {
-                if let Some(limit) = limit {
-                    self.add(Item::Limit(format!("{start}{prefix}")), line, limit.to_string())?;
-                }
-            }
+
+        let Named(tenants) = file.tenants;
+        for (prefix, line, tenant) in tenants {
+            self.add_tenant(&prefix, line, &tenant)?;
         }
 
-        for (name, line, user) in file.users.0 {
+        let Named(users) = file.users;
+        for (name, line, user) in users {
             self.add_user(&name, line, user)?;
         }
-        for (name, line, link) in file.links.0 {
+
+        let Named(links) = file.links;
+        for (name, line, link) in links {
             self.add_link(&name, line, link)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the limits on the disk space and the partitions of the topics whose names begin with `prefix`.
+    fn add_tenant(&mut self, prefix: &str, line: u64, tenant: &format::Tenant) -> Checked {
+        if let Some(size) = &tenant.disk {
+            let bytes = disks::bytes(size).map_err(|failure| (line, failure.why))?;
+            self.add(Item::Limit(format!("{}{prefix}", tenants::DISK)), line, bytes.to_string())?;
+        }
+        if let Some(count) = tenant.partitions {
+            self.add(
+                Item::Limit(format!("{}{prefix}", tenants::PARTITIONS)),
+                line,
+                count.to_string(),
+            )?;
         }
         Ok(())
     }
@@ -233,12 +255,14 @@ impl Wanted {
                         "a password is ${env:NAME} or ${file:PATH}".to_owned(),
                     ));
                 }
+                // Without a password, the files only declare that the credential exists.
                 None => self.add(item, line, String::new())?,
             }
         }
 
         let entity = Settings::from([("user".to_owned(), name.to_owned())]);
-        for (key, line, text) in user.quotas.0 {
+        let Named(quotas) = user.quotas;
+        for (key, line, text) in quotas {
             self.add_quota(&entity, key, line, &text)?;
         }
         self.add_acls(&format!("User:{name}"), user.acls)
@@ -255,9 +279,8 @@ impl Wanted {
         self.entries.insert(principal.to_owned());
         for Spanned { value: acl, referenced, .. } in acls {
             let line = referenced.line();
-            let or_default =
-                |given: &Option<String>, default: &str| given.clone().unwrap_or(default.into());
             let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
+            // The cluster resource has one fixed name in Kafka, which the files may leave out.
             let name = or_default(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
             if name.is_empty()
                 || acl.operations.is_empty()
@@ -275,9 +298,9 @@ impl Wanted {
                 let resource = acl.resource.clone();
                 let name = name.clone();
                 let host = or_default(&acl.host, "*");
-                let acl = Rule { resource, name, pattern, operation, permission, host }
-                    .acl(principal.to_owned());
-                self.add(Item::Acl(acl.map_err(|why| (line, why))?), line, String::new())?;
+                let rule = Rule { resource, name, pattern, operation, permission, host };
+                let binding = rule.acl(principal.to_owned()).map_err(|why| (line, why))?;
+                self.add(Item::Acl(binding), line, String::new())?;
             }
         }
         Ok(())
@@ -304,8 +327,13 @@ impl Wanted {
     }
 }
 
+fn or_default(given: &Option<String>, default: &str) -> String {
+    given.as_deref().unwrap_or(default).to_owned()
+}
+
 /// Adds to `files` the file at `path`, or all YAML files below it if it is a folder. Names that begin
 /// with a dot are skipped, because editors and Kubernetes keep their own files under such names.
+/// `depth` is the number of folders between `path` and what the user has named.
 fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     if !path.is_dir() {
         let is_yaml = path.extension().is_some_and(|extension| {
@@ -321,10 +349,11 @@ fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::R
         return Err(std::io::Error::other("its folders are nested too deeply"));
     }
 
-    let names: BTreeSet<_> = path
-        .read_dir()?
-        .map(|entry| entry.map(|entry| entry.file_name()))
-        .collect::<Result<_, _>>()?;
+    // Sort the names, so that the files are read in the same order everywhere.
+    let mut names = BTreeSet::new();
+    for entry in path.read_dir()? {
+        names.insert(entry?.file_name());
+    }
     for name in names.iter().filter(|name| !name.as_encoded_bytes().starts_with(b".")) {
         find_files(&path.join(name), depth + 1, files)?;
     }
@@ -372,12 +401,12 @@ fn resolve_references(mut text: &str) -> Result<String, String> {
             Some(("file", path)) => encoding::decode(&read(Path::new(path))?),
             _ => return Err("a reference is ${env:NAME} or ${file:PATH}".to_owned()),
         };
-        let value = value
+        let trimmed = value
             .as_deref()
             .map(|value| value.trim_end_matches(['\r', '\n']))
             .filter(|value| !value.is_empty());
         result += before;
-        result += value.ok_or_else(|| format!("${{{reference}}} has no value"))?;
+        result += trimmed.ok_or_else(|| format!("${{{reference}}} has no value"))?;
         text = after;
     }
     Ok(result + text)

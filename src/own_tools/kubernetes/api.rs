@@ -25,6 +25,7 @@ pub(super) const SETS: Kind = ("/apis/apps/v1", "statefulsets");
 const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
+const TOO_MANY_REQUESTS: u16 = 429;
 /// How long a request is retried while the API server is away.
 const AWAY_MAX: Duration = Duration::from_secs(120);
 
@@ -39,8 +40,11 @@ impl Kubernetes {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
-        let unknown = || Failure::new("this command runs in a pod, with a service account");
-        Ok(Self { namespace: api.namespace().ok_or_else(unknown)?.to_owned(), api })
+        let namespace = api
+            .namespace()
+            .ok_or_else(|| Failure::new("this command runs in a pod, with a service account"))?
+            .to_owned();
+        Ok(Self { namespace, api })
     }
 
     /// The object of this name, if it exists.
@@ -143,9 +147,12 @@ impl Kubernetes {
         body: Option<&Value>,
         harmless: &[u16],
     ) -> Result<(u16, Value), Failure> {
-        let path = match kind {
-            NODES => format!("{}/{}{rest}", kind.0, kind.1),
-            (group, plural) => format!("{group}/namespaces/{}/{plural}{rest}", self.namespace),
+        let (group, plural) = kind;
+        // Nodes belong to no namespace.
+        let path = if kind == NODES {
+            format!("{group}/{plural}{rest}")
+        } else {
+            format!("{group}/namespaces/{}/{plural}{rest}", self.namespace)
         };
         let refusal = |status: u16, answer: &Value| {
             format!("{method} {path}: {status} {}", text(&answer["message"]))
@@ -154,13 +161,14 @@ impl Kubernetes {
         let (status, answer) = until(AWAY_MAX, async || {
             let (status, answer) =
                 self.api.send(method, &path, body).await.map_err(Failure::new)?;
-            ensure(status < 500 && status != 429, || refusal(status, &answer))?;
+            let is_temporary = status >= 500 || status == TOO_MANY_REQUESTS;
+            ensure(!is_temporary, || refusal(status, &answer))?;
             Ok((status, answer))
         })
         .await?;
-        ensure((200..300).contains(&status) || harmless.contains(&status), || {
-            refusal(status, &answer)
-        })?;
+
+        let is_accepted = (200..300).contains(&status) || harmless.contains(&status);
+        ensure(is_accepted, || refusal(status, &answer))?;
         Ok((status, answer))
     }
 }

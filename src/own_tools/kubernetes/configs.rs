@@ -68,15 +68,16 @@ fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
 
     // The plan of an earlier chart does not say which pool has which setting.
     let is_complete = left_out.is_empty() && (pool.properties.is_some() || plan.pools.len() == 1);
-    let is_about_unknown =
-        |why: &str| why.contains(REFERENCE) || unknown.keys().any(|name| why.contains(name));
     match Config::from_map(settings).map_err(|error| error.to_string()) {
         Ok(config) if is_complete => {
             check_store(&config).map(|()| Some(Known { config, left_out }))
         }
         Ok(config) => Ok(Some(Known { config, left_out })),
-        Err(why) if is_complete && !is_about_unknown(&why) => Err(why),
-        Err(_) => Ok(None),
+        Err(why) => {
+            let is_about_unknown =
+                why.contains(REFERENCE) || unknown.keys().any(|name| why.contains(name));
+            if is_complete && !is_about_unknown { Err(why) } else { Ok(None) }
+        }
     }
 }
 

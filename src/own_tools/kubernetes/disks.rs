@@ -2,11 +2,14 @@
 //!
 //! The claim template of a StatefulSet cannot change, so the claims are patched one by one, and the StatefulSet is
 //! deleted without its pods. The upgrade then creates it again.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use serde_json::{Value, json};
 
 use super::api::{CLAIMS, SETS, name, text};
-use super::plan::{self, Member, Plan};
+use super::plan::{self, Plan};
 use super::record::Record;
 use super::survey::Found;
 use super::{Job, ensure, until};
@@ -30,33 +33,40 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
 
     // A pod that starts again on an old volume must be the node that has written it.
     let members = plan.members();
-    let node = |member: &Member| (member.id, member.identity.broker, member.identity.controller);
     for (pod, new) in
         members.iter().filter(|(pod, _)| !found.members.contains_key(*pod) && found.has_volume(pod))
     {
         let Some(old) = record.volumes.get(pod) else { continue };
-        ensure(
-            node(old) == node(new) || (old.id == new.id && record.departed.contains(pod)),
-            || {
-                format!(
-                    "the claim data-{pod} belongs to node {}: its pool must keep its roles and its firstId",
-                    old.id
-                )
-            },
-        )?;
+        let is_same_node = old.id == new.id;
+        let has_same_roles = old.identity.broker == new.identity.broker
+            && old.identity.controller == new.identity.controller;
+        // A node that has left the cluster may come back with other roles.
+        ensure(is_same_node && (has_same_roles || record.departed.contains(pod)), || {
+            format!(
+                "the claim data-{pod} belongs to node {}: its pool must keep its roles and its firstId",
+                old.id
+            )
+        })?;
     }
 
     // While no node exists, nothing can move off a volume, so the plan must use all that have data.
-    let is_left_behind = |claim: &&Value| {
+    let mut left = Vec::new();
+    for claim in &found.claims {
         let pod = name(claim).strip_prefix("data-").unwrap_or_default();
-        let is_needed = if record.volumes.is_empty() {
+        // Without a record of the volumes, every claim of this cluster may have data.
+        let has_data = if record.volumes.is_empty() {
             plan.has_release_labels(claim) && plan.owns(pod, claim)
         } else {
             record.volumes.contains_key(pod) && !record.departed.contains(pod)
         };
-        found.members.is_empty() && is_needed && !members.contains_key(pod) && found.has_volume(pod)
-    };
-    let left: Vec<_> = found.claims.iter().filter(is_left_behind).map(name).collect();
+        if found.members.is_empty()
+            && has_data
+            && !members.contains_key(pod)
+            && found.has_volume(pod)
+        {
+            left.push(name(claim));
+        }
+    }
     ensure(left.is_empty(), || {
         format!(
             "no pod would use the claims {}, and nothing can move off stopped nodes: start with the former pools, and \
@@ -66,8 +76,8 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
     })
 }
 
-/// Requests the planned size for each claim that is smaller. No claim gets smaller. With `is_dry_run`,
-/// Kubernetes only says whether it would accept that.
+/// Requests the planned size for each PersistentVolumeClaim that is smaller. No claim gets smaller.
+/// With `is_dry_run`, Kubernetes only says whether it would accept that.
 pub(super) async fn enlarge_claims(
     job: &Job,
     found: &Found,
@@ -134,21 +144,25 @@ fn size(claim: &Value) -> &str {
 pub(crate) fn bytes(quantity: &str) -> Result<u128, Failure> {
     let digits = quantity.trim_end_matches(char::is_alphabetic);
     let unit = &quantity[digits.len()..];
-    let factor = |base: u128, units: [&str; 6]| {
-        units
-            .into_iter()
-            .zip(0..)
-            .find(|(suffix, _)| *suffix == unit)
-            .map(|(_, power)| base.pow(power))
-    };
-    let binary = factor(1024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"]);
-    let decimal = factor(1000, ["", "k", "M", "G", "T", "P"]);
+    let binary = unit_factor(unit, 1024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"]);
+    let decimal = unit_factor(unit, 1000, ["", "k", "M", "G", "T", "P"]);
 
+    binary
+        .or(decimal)
+        .and_then(|factor| multiply(digits, factor))
+        .ok_or_else(|| Failure::new(format!("'{quantity}' is not a size such as 10Gi")))
+}
+
+/// The factor of `unit`, if it is one of `units`, which stand for the powers of `base` from 0 on.
+fn unit_factor(unit: &str, base: u128, units: [&str; 6]) -> Option<u128> {
+    let (_, power) = units.into_iter().zip(0..).find(|(suffix, _)| *suffix == unit)?;
+    Some(base.pow(power))
+}
+
+/// Multiplies the decimal number `digits`, which may have a fraction, by `factor`, and rounds up.
+fn multiply(digits: &str, factor: u128) -> Option<u128> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    let exact = || {
-        let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?;
-        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-        Some(scaled.checked_mul(binary.or(decimal)?)?.div_ceil(divisor))
-    };
-    exact().ok_or_else(|| Failure::new(format!("'{quantity}' is not a size such as 10Gi")))
+    let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?;
+    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    Some(scaled.checked_mul(factor)?.div_ceil(divisor))
 }

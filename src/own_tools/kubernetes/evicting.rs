@@ -1,5 +1,8 @@
 //! Replaces outdated pods where their StatefulSets do not (`OnDelete`). Unlike a rolling update, it stops a node only
 //! while the whole cluster is healthy, and by an eviction, which keeps to the disruption budgets.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use serde_json::Value;
 
@@ -83,13 +86,16 @@ fn is_steady(set: Option<&Value>, pod: &Value) -> bool {
     !will_roll && !is_starting && pod["metadata"]["deletionTimestamp"].is_null()
 }
 
-/// Replaces all pods that are due, in the order of `vltava roll`.
+/// Restarts the outdated pods one at a time, each when the cluster is healthy, in the order of
+/// `vltava roll`. Returns when none is left.
 pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let members = job.plan.members();
     let mut watcher = Watcher { cluster, controllers: None, time_limit: job.timeout() };
     loop {
         let mut pods = due(job).await?;
         pods.retain(|pod| members.contains_key(name(pod)));
+
+        // `nodes` has the same order as `pods`. Choosing the next one needs no addresses.
         let nodes: Vec<_> = pods
             .iter()
             .filter_map(|pod| members.get(name(pod)))
@@ -104,11 +110,13 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
             return Ok(());
         }
 
-        let active = watcher.await_healthy().await.map_err(Failure::new)?.active();
-        let Some(next) = order::next(&nodes, active) else { return Ok(()) };
-        let pod = &pods[next];
+        let active_controller = watcher.await_healthy().await.map_err(Failure::new)?.active();
+        let Some(index) = order::next(&nodes, active_controller) else { return Ok(()) };
+        let pod = &pods[index];
         say(&format!("{} restarts\n", name(pod)));
         job.kubernetes.evict(name(pod), &exactly(pod)).await?;
+
+        // The StatefulSet creates a pod of the same name, with another uid.
         until(job.timeout(), async || {
             let new = job.kubernetes.get(PODS, name(pod)).await?.unwrap_or_default();
             let is_new = new["metadata"]["uid"] != pod["metadata"]["uid"];
@@ -124,7 +132,6 @@ async fn due(job: &Job) -> Result<Vec<Value>, Failure> {
     let outdated = outdated(job).await?;
     let mut due = if job.plan.evicts { outdated.clone() } else { Vec::new() };
     if job.plan.reads_services {
-        let created = |object: &Value| text(&object["metadata"]["creationTimestamp"]).to_owned();
         for pod in job.pods().await? {
             if outdated.iter().any(|other| name(other) == name(&pod)) {
                 continue;
@@ -136,6 +143,11 @@ async fn due(job: &Job) -> Result<Vec<Value>, Failure> {
         }
     }
     Ok(due)
+}
+
+/// The creation time of an object, in a form that sorts by time.
+fn created(object: &Value) -> &str {
+    text(&object["metadata"]["creationTimestamp"])
 }
 
 /// Whether a pod was made from the present template of a StatefulSet.

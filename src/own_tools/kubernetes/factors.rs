@@ -1,6 +1,9 @@
 //! Gives the topics of the plan, and the brokers' own, the number of replicas that a new installation would.
 //!
 //! A topic loses replicas only if the values state their number, or if the chart has added them.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +27,18 @@ const INTERNAL: [(&str, &str); 3] = [
     (SHARE_TOPIC, "share.coordinator.state.topic"),
 ];
 
+/// The wanted number of replicas of one topic.
+struct Factor {
+    /// A partition with fewer replicas is raised to this number.
+    wanted: usize,
+    /// A partition with more than `lower_to` and at most `lower_from` replicas is lowered to `lower_to`.
+    lower_to: usize,
+    lower_from: usize,
+}
+
 /// The wanted numbers of replicas.
 pub(super) struct Factors {
-    /// For each topic: its wanted replication factor, and a range `(low, high)`. A partition with
-    /// more than `low` and at most `high` replicas is lowered to `low`.
-    topics: BTreeMap<String, (usize, (usize, usize))>,
+    topics: BTreeMap<String, Factor>,
     /// The brokers of the plan.
     brokers: Ids,
 }
@@ -39,11 +49,14 @@ impl Factors {
     /// `record` says the chart has added.
     pub(super) fn new(plan: &Plan, record: &Record) -> Self {
         let brokers = plan.broker_ids();
+        // Reads the default factor from the setting `PREFIX.replication.factor` of the nodes.
         let default_factor = |topic: &str, known: &Known, prefix: &str| {
-            let factor =
+            let wanted =
                 known.number(&format!("{prefix}.replication.factor"))?.min(brokers.len()).max(1);
-            let (from, to) = record.raised.get(topic).copied().unwrap_or_default();
-            Some((topic.to_owned(), (factor, (from.max(factor), to))))
+            let (raised_from, raised_to) = record.raised.get(topic).copied().unwrap_or_default();
+            let factor =
+                Factor { wanted, lower_to: raised_from.max(wanted), lower_from: raised_to };
+            Some((topic.to_owned(), factor))
         };
 
         let mut topics = BTreeMap::new();
@@ -57,15 +70,16 @@ impl Factors {
             }
         }
 
+        // The controllers create the other topics, so their default counts for these.
         let controllers = Known::for_controllers(plan);
-        topics.extend(plan.topics.iter().filter_map(|topic| {
-            match topic.replicas.map(usize::try_from) {
-                Some(Ok(factor @ 1..)) => {
-                    Some((topic.name.clone(), (factor, (factor, usize::MAX))))
-                }
-                _ => default_factor(&topic.name, controllers.as_ref()?, "default"),
+        for topic in &plan.topics {
+            if let Some(Ok(wanted @ 1..)) = topic.replicas.map(usize::try_from) {
+                let factor = Factor { wanted, lower_to: wanted, lower_from: usize::MAX };
+                topics.insert(topic.name.clone(), factor);
+            } else if let Some(known) = &controllers {
+                topics.extend(default_factor(&topic.name, known, "default"));
             }
-        }));
+        }
         Self { topics, brokers }
     }
 
@@ -73,10 +87,10 @@ impl Factors {
     /// dropped first, then those on brokers that leave, then those in the most crowded rack.
     pub(super) fn lowered(&self, layout: &Layout) -> Assignment {
         let mut targets = Assignment::new();
-        for (place, partition) in &layout.partitions {
-            let Some((_, (low, high))) = self.topics.get(&place.topic) else { continue };
+        for (name, partition) in &layout.partitions {
+            let Some(factor) = self.topics.get(&name.topic) else { continue };
             let mut replicas = partition.replicas.clone();
-            while (low + 1..=*high).contains(&replicas.len()) {
+            while factor.lower_to < replicas.len() && replicas.len() <= factor.lower_from {
                 let surplus = replicas.iter().copied().max_by_key(|id| {
                     (
                         !partition.in_sync.contains(id),
@@ -85,21 +99,23 @@ impl Factors {
                     )
                 });
                 replicas.retain(|id| Some(*id) != surplus);
-                targets.insert(place.clone(), replicas.clone());
+                targets.insert(name.clone(), replicas.clone());
             }
         }
 
         // Without a leader nobody knows which replica has all records.
-        targets.retain(|place, _| {
-            layout.partitions.get(place).is_some_and(|partition| partition.leader.is_some())
+        targets.retain(|name, _| {
+            layout.partitions.get(name).is_some_and(|partition| partition.leader.is_some())
         });
         targets
     }
 
     /// Returns new replicas for the partitions that have too few.
     pub(super) fn raised(&self, layout: &Layout) -> Result<Assignment, Failure> {
-        let factor = |topic: &str| self.topics.get(topic).map(|(factor, _)| *factor);
-        factors::raised(layout, self.brokers.iter().copied(), factor).map_err(Failure::new)
+        factors::raised(layout, self.brokers.iter().copied(), |topic: &str| {
+            self.topics.get(topic).map(|factor| factor.wanted)
+        })
+        .map_err(Failure::new)
     }
 }
 
@@ -110,6 +126,7 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     let is_done = factors.lowered(&layout).is_empty()
         && factors.raised(&layout).is_ok_and(|targets| targets.is_empty());
     if !is_done {
+        // Let the pods restart first, and wait until no partition moves.
         evicting::await_replaced(job).await?;
         let (layout, mut targets) = until(job.timeout(), async || {
             let layout = moves::idle_layout(job, cluster).await?;
@@ -117,13 +134,14 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         })
         .await?;
 
+        // Record the counts before and after, so that a later Job can take back what this one adds.
         job.note(|record| {
-            for (place, replicas) in &targets {
+            for (name, replicas) in &targets {
                 let from = layout
                     .partitions
-                    .get(place)
+                    .get(name)
                     .map_or(replicas.len(), |partition| partition.replicas.len());
-                let (_, to) = record.raised.entry(place.topic.clone()).or_insert((from, from));
+                let (_, to) = record.raised.entry(name.topic.clone()).or_insert((from, from));
                 *to = replicas.len().max(*to);
             }
         })
@@ -136,27 +154,35 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         moves::carry_out(job, cluster, &layout, &targets).await?;
     }
 
+    adjust_min_in_sync(job, cluster).await
+}
+
+/// Sets `min.insync.replicas` of the internal topics whose factor a Job has raised. Then removes from
+/// the record each topic that no longer has more replicas than before it was raised.
+async fn adjust_min_in_sync(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let known = Known::for_brokers(&job.plan);
     let raised = job.record().raised;
     let layout = until(job.timeout(), async || Ok(look::layout(cluster).await?)).await?;
-    let max_replicas = |topic: &str| {
-        let partitions = layout.partitions.iter().filter(|(place, _)| place.topic == topic);
-        partitions.map(|(_, partition)| partition.replicas.len()).max()
-    };
+
     // The internal topics got their own `min.insync.replicas` from the brokers' files when they were
     // created, so it must follow a raised factor.
-    for (topic, prefix) in INTERNAL
-        .into_iter()
-        .filter(|(topic, _)| raised.contains_key(*topic) && max_replicas(topic).is_some())
-    {
+    for (topic, prefix) in INTERNAL {
+        if !raised.contains_key(topic) || max_replicas(&layout, topic).is_none() {
+            continue;
+        }
         let value = known.as_ref().and_then(|known| known.number(&format!("{prefix}.min.isr")));
-        topics::alter(
-            cluster,
-            topic,
-            value.map(|value| (MIN_IN_SYNC.to_owned(), Some(value.to_string()))),
-        )
-        .await?;
+        let change = value.map(|value| (MIN_IN_SYNC.to_owned(), Some(value.to_string())));
+        topics::alter(cluster, topic, change).await?;
     }
-    job.note(|record| record.raised.retain(|topic, (from, _)| max_replicas(topic) > Some(*from)))
-        .await
+
+    job.note(|record| {
+        record.raised.retain(|topic, (from, _)| max_replicas(&layout, topic) > Some(*from));
+    })
+    .await
+}
+
+/// The most replicas that a partition of `topic` has, or `None` if the topic does not exist.
+fn max_replicas(layout: &Layout, topic: &str) -> Option<usize> {
+    let partitions = layout.partitions.iter().filter(|(name, _)| name.topic == topic);
+    partitions.map(|(_, partition)| partition.replicas.len()).max()
 }

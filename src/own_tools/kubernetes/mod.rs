@@ -1,7 +1,9 @@
 //! `vltava kubernetes`: the work that the templates of the Helm chart in `config/helm` cannot do.
 //!
-//! `node` starts the node of a pod. The Jobs before and after an upgrade read a `plan`, and the `record` of earlier
-//! Jobs. Read `prepare` and `finish` below first: each other file checks one thing, or brings it in line with the plan.
+//! `node` starts the node of a pod. The Jobs before and after an upgrade read a `plan`, which the
+//! chart renders from its values, and the `record`, in which earlier Jobs have noted their changes.
+//! To *release* a node is to move its replicas and its vote away. Read `prepare` and `finish` below
+//! first: each other file checks one thing, or brings it in line with the plan.
 //!
 //! * A Job may end at any moment, and the next one may have other values. So a change is recorded before it is made.
 //! * The first Job makes all of its checks before its first change. Neither fails for a thing that cannot shrink.
@@ -182,34 +184,40 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     passwords::check(job, &found.members).await?;
     objects::check_services(job).await?;
 
+    // The topics can be checked against the cluster only if it runs.
     let mut state = survey::state(job, &found, &leaving).await?;
     let mut running =
         if matches!(state, State::Running(_)) { Some(job.client(&plan.brokers)?) } else { None };
     topics::check(job, running.as_mut()).await?;
 
-    // Nodes that are in no cluster have nothing to hand over, but the others must be restarted without them.
-    let releases = !leaving.is_empty() && !matches!(state, State::Unformed);
-    ensure(releases || leaving.is_empty() || plan.is_current(), || {
+    // Nodes that are in no cluster have nothing to hand over, but the others must be restarted without
+    // them, which is not possible under the plan of an earlier chart.
+    let must_release = !leaving.is_empty() && !matches!(state, State::Unformed);
+    ensure(must_release || leaving.is_empty() || plan.is_current(), || {
         format!(
             "the nodes have not formed a cluster, so none can leave. {}",
             plan.how_to_begin_again()
         )
     })?;
-    if releases {
+    if must_release {
         scaling::check_release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
     }
-    disks::enlarge_claims(job, &found, true).await?;
+    let is_dry_run = true;
+    disks::enlarge_claims(job, &found, is_dry_run).await?;
 
     // All checks have passed, and the changes begin.
     objects::end_earlier_job(job).await?;
+    // That Job may have written the record until it ended.
     job.read_record().await?;
     job.note(|record| {
+        // Note the value of `min.insync.replicas` that comes from the chart, and not from a person.
         let brokers = plan::brokers(&found.members).len();
         if record.volumes.is_empty() && brokers > 0 {
             record.min_in_sync.insert(configs::usual_min_in_sync(brokers));
         } else if running.is_none() {
             record.min_in_sync.extend(topics::planned_min_in_sync(job));
         }
+        // Note which node has written, or will write, each volume.
         for (pod, member) in found.members.clone().into_iter().chain(plan.members()) {
             record.departed.remove(&pod);
             record.volumes.insert(pod, member);
@@ -218,14 +226,17 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     .await?;
 
     passwords::make(job).await?;
-    disks::enlarge_claims(job, &found, false).await?;
-    if releases {
+    let is_dry_run = false;
+    disks::enlarge_claims(job, &found, is_dry_run).await?;
+    if must_release {
         scaling::release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
         state = survey::state(job, &found, &leaving).await?;
     }
 
     let mut stuck = job.pods().await?;
     objects::label_pods(job, &stuck).await?;
+
+    // Delete the pods that a rolling update would never replace.
     stuck.retain(|pod| pods::is_stuck(plan, &found.members, &state, pod));
     disks::release_sets(job, &found.sets, &stuck).await?;
     evicting::delete(job, &stuck).await
@@ -239,38 +250,47 @@ async fn finish(job: &Job) -> Result<(), Failure> {
     if job.plan.evicts {
         evicting::replace_stuck(job).await?;
     }
+    // Wait until a controller is active.
     until(job.timeout(), async || Ok(quorum::describe(cluster).await?)).await?;
 
     // Users and topics come first: a rollback of a retention or of an ACL cannot wait for pods and
     // moves. If they fail, they are tried again below.
-    let mut users = users::apply(job, cluster).await;
-    let mut topics = topics::apply(job, cluster, false).await;
+    let mut users_outcome = users::apply(job, cluster).await;
+    // Creating topics and partitions waits for that second attempt, when all brokers are there.
+    let may_create = false;
+    let mut topics_outcome = topics::apply(job, cluster, may_create).await;
 
+    // A failure ends this block, but is reported together with those of the users and topics.
     let nodes = Box::pin(async {
-        topics::apply_default(job, cluster, false).await?;
+        // The default `min.insync.replicas` may fall at once, but rise only after the moves.
+        let may_rise = false;
+        topics::apply_default(job, cluster, may_rise).await?;
         scaling::await_members(job, cluster).await?;
         objects::remove_leftovers(job, cluster).await?;
         scaling::unregister_departed(job, cluster).await?;
+        // Finish or cancel the moves of an interrupted Job. No broker is leaving at this point.
         moves::take_over(job, cluster, &plan::Ids::new()).await?;
         evicting::replace_all(job, cluster).await?;
         scaling::note_new_brokers(job, cluster).await?;
 
-        if users.is_err() {
-            users = users::apply(job, cluster).await;
+        if users_outcome.is_err() {
+            users_outcome = users::apply(job, cluster).await;
         }
-        if topics.is_err() {
+        if topics_outcome.is_err() {
             // A topic may need the new settings of the nodes, and takes its defaults from them.
             evicting::await_replaced(job).await?;
-            topics = topics::apply(job, cluster, true).await;
+            let may_create = true;
+            topics_outcome = topics::apply(job, cluster, may_create).await;
         }
 
         combine_failures([
             factors::apply(job, cluster).await,
             scaling::fill_new_brokers(job, cluster).await,
         ])?;
-        topics::apply_default(job, cluster, true).await
+        let may_rise = true;
+        topics::apply_default(job, cluster, may_rise).await
     });
-    combine_failures([nodes.await, users, topics])
+    combine_failures([nodes.await, users_outcome, topics_outcome])
 }
 
 /// Repeats `attempt` until it succeeds, and prints each new reason why it does not. After `limit` it

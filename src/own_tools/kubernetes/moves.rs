@@ -1,5 +1,9 @@
 //! Moves replicas for a Job, and takes over the moves of one that was interrupted. Afterwards cordons and throttles are
 //! as they were before. Moves that others have begun are only waited for.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes. A *cordoned*
+//! broker gets no new replicas. `until` retries a step, and `ensure` fails unless a condition holds.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +17,6 @@ use vltava_client::Cluster;
 use vltava_client::admin::partitions::Moving;
 use vltava_client::admin::{self, settings};
 use vltava_planner::layout::{Assignment, Layout};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
 use vltava_tools::reassignments::{self, throttle};
 use vltava_tools::say;
@@ -38,14 +41,13 @@ pub(super) async fn idle_layout(job: &Job, cluster: &mut Cluster) -> Result<Layo
 
 /// The layout that there will be when the present moves have ended.
 pub(super) async fn final_layout(cluster: &mut Cluster) -> Result<Layout, Failure> {
-    let target = |moving: Moving| {
-        moving.replicas.into_iter().filter(|id| !moving.removing.contains(id)).collect()
-    };
-    let targets = reassignments::ongoing(cluster)
-        .await?
-        .into_iter()
-        .map(|(place, moving)| (place, target(moving)));
-    Ok(moved(look::layout_with_sizes(cluster, &[].into()).await?, targets.collect_map()))
+    let mut targets = Assignment::new();
+    for (partition, moving) in reassignments::ongoing(cluster).await? {
+        let Moving { mut replicas, removing, .. } = moving;
+        replicas.retain(|id| !removing.contains(id));
+        targets.insert(partition, replicas);
+    }
+    Ok(moved(look::layout_with_sizes(cluster, &[].into()).await?, targets))
 }
 
 /// A layout after some moves.
@@ -85,31 +87,37 @@ pub(super) async fn take_over(
     leaving: &Ids,
 ) -> Result<(), Failure> {
     let record = job.record();
+    // A cordoned broker takes no new replicas. A Job cordons the brokers that it empties.
     let staying = job.plan.broker_ids();
     let emptied = &record.cordoned | leaving;
     let spared = &record.cordoned & &staying;
-    let any_among = |ids: &[NodeId], set: &Ids| ids.iter().any(|id| set.contains(id));
 
     let mut ongoing =
         until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
-    let has_own_moves = ongoing.iter().any(|(place, moving)| {
-        let fills =
-            any_among(&moving.adding, &record.filling) || record.raised.contains_key(&place.topic);
+
+    // A move is a Job's if it empties a broker, or adds replicas while a Job has saved the throttles.
+    let has_moves_of_job = ongoing.iter().any(|(partition, moving)| {
+        let fills = any_among(&moving.adding, &record.filling)
+            || record.raised.contains_key(&partition.topic);
         any_among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
     });
-    if has_own_moves {
+    if has_moves_of_job {
+        // `restore_throttles` removes the throttles only if the record has some to restore.
         job.note(|record| {
             record.throttles.get_or_insert_default();
         })
         .await?;
+
         let are_against_plan = ongoing.values().all(|moving| {
             any_among(&moving.removing, &spared) || any_among(&moving.adding, leaving)
         });
         if are_against_plan {
-            let (count, kept) = moving::cancel(cluster).await?;
+            let (count, still_moving) = moving::cancel(cluster).await?;
             say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
-            ongoing.retain(|place, _| kept.contains(place));
+            ongoing.retain(|partition, _| still_moving.contains(partition));
         }
+
+        // Apply this Job's throttle to the remaining moves, and wait for them.
         let moves = throttle::moves(&ongoing, &Assignment::new(), &Assignment::new());
         throttle::between_brokers(cluster, &moves, job.plan.throttle.unwrap_or(i64::MAX)).await?;
         moving::follow(cluster).await?;
@@ -120,6 +128,10 @@ pub(super) async fn take_over(
 
     uncordon(job, &spared).await?;
     restore_throttles(job, cluster).await
+}
+
+fn any_among(ids: &[NodeId], set: &Ids) -> bool {
+    ids.iter().any(|id| set.contains(id))
 }
 
 /// Records the throttles that people have set permanently, so that they can be restored after the
@@ -134,7 +146,7 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
         for batch in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
             saved.topics.extend(settings::of_topics(cluster, batch, &LISTS).await?);
         }
-        // A list of single replicas is left from a move that has ended.
+        // Only `*` is permanent. A list of single replicas is left from a move that has ended.
         for lists in saved.topics.values_mut() {
             lists.retain(|_, list| list == "*");
         }
@@ -159,28 +171,32 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
     job.note(|record| record.throttles = Some(saved)).await
 }
 
-/// Replaces the throttles of the moves with those that [`save_throttles`] has recorded.
+/// Waits until no partition moves, and replaces the throttles of the moves with those that
+/// [`save_throttles`] has recorded. Does nothing if none are recorded.
 async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let Some(saved) = job.record().throttles else { return Ok(()) };
     let layout = idle_layout(job, cluster).await?;
     until(job.timeout(), async || moving::clear_all_throttles(cluster).await).await?;
+
     for id in layout.brokers.keys() {
         set_for_broker(job, *id, &RATES, saved.brokers.get(&id.to_string())).await?;
     }
-    let existing: BTreeSet<_> = layout.partitions.keys().map(|place| &place.topic).collect();
+
+    let existing: BTreeSet<_> =
+        layout.partitions.keys().map(|partition| &partition.topic).collect();
     for (topic, lists) in saved.topics.into_iter().filter(|(topic, _)| existing.contains(topic)) {
-        topics::alter(cluster, &topic, lists.into_iter().map(|(key, list)| (key, Some(list))))
-            .await?;
+        let changes = lists.into_iter().map(|(key, list)| (key, Some(list)));
+        topics::alter(cluster, &topic, changes).await?;
     }
 
-    // A broker learns of this a moment after the controller, and its old rates must not be saved as a person's.
+    // Wait until the brokers show this, a moment after the controller. Otherwise the next
+    // `save_throttles` would take the rates of the moves for those that a person has set.
     until(job.timeout(), async || {
         for id in cluster.node_ids().await?.iter().map(ToString::to_string) {
             let current = topics::dynamic_settings(cluster, &id).await?;
-            let saved = saved.brokers.get(&id);
-            let is_back = RATES
-                .iter()
-                .all(|key| current.get(*key) == saved.and_then(|rates| rates.get(*key)));
+            let no_rates = Settings::new();
+            let saved_rates = saved.brokers.get(&id).unwrap_or(&no_rates);
+            let is_back = RATES.iter().all(|key| current.get(*key) == saved_rates.get(*key));
             ensure(is_back, || format!("broker {id} still has the throttle"))?;
         }
         Ok(())
@@ -219,11 +235,8 @@ async fn set_for_broker(
     values: Option<&Settings>,
 ) -> Result<(), Failure> {
     let controllers = &mut job.controllers()?;
-    let change = settings::change(
-        settings::BROKER,
-        id,
-        keys.iter().map(|key| (*key, values.and_then(|settings| settings.get(*key)))),
-    );
+    let entries = keys.iter().map(|key| (*key, values.and_then(|settings| settings.get(*key))));
+    let change = settings::change(settings::BROKER, id, entries);
     until(job.timeout(), async || {
         unless_unknown(settings::alter(controllers, change.clone()).await)
     })

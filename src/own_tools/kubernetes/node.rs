@@ -23,6 +23,7 @@ const ADDRESS_MAX: Duration = Duration::from_secs(900);
 /// Works out the node's id, advertised listeners and rack, and replaces this process with
 /// `vltava container`. Returns only if the node cannot start.
 pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
+    // The pods of a StatefulSet are numbered from 0, and their nodes from `--first-id`.
     let pod = parsed.value("pod").unwrap_or_default();
     let first = command::id(parsed.value("first-id").unwrap_or("0"))?;
     let id = plan::index(pod)
@@ -32,35 +33,46 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     let pattern = std::env::var(ADVERTISED).unwrap_or_default();
     let mut advertised = pattern.replace("{pod}", pod).replace("{id}", &id.to_string());
     if advertised.contains("{address}") || advertised.contains("{port}") {
-        let kubernetes = Kubernetes::for_pod()?;
-        let service = format!("{pod}-external");
-        let node_address = parsed.value("node-address").unwrap_or_default();
-        let read = async || {
-            let object = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();
-            Ok::<_, Failure>(with_service(&advertised, &object, node_address))
-        };
-        let missing = || Failure::new(format!("Service {service} has no address"));
-        advertised = match (read().await, former_setting("advertised.listeners")) {
-            (Ok(Some(listeners)), _) | (_, Some(listeners)) => listeners,
-            // A missing right fails here, without the long wait.
-            (Err(failure), None) => return Err(failure),
-            (Ok(None), None) => {
-                until(ADDRESS_MAX, async || read().await?.ok_or_else(missing)).await?
-            }
-        };
+        advertised = fill_from_service(parsed, pod, &advertised).await?;
     }
 
     let mut node = Command::new(std::env::current_exe().unwrap_or_else(|_| "vltava".into()));
     node.args(["container", "--like", "apache"]);
     node.env("KAFKA_NODE_ID", id.to_string()).env(ADVERTISED, advertised);
-    match rack(parsed)
-        .await
-        .or_else(|failure| former_setting("broker.rack").map(Some).ok_or(failure))?
-    {
+    let rack = match rack(parsed).await {
+        Ok(rack) => rack,
+        Err(failure) => Some(former_setting("broker.rack").ok_or(failure)?),
+    };
+    match rack {
         Some(rack) => node.env(RACK, rack),
         None => node.env_remove(RACK),
     };
     Err(Failure::new(format!("the node cannot be started: {}", node.exec())))
+}
+
+/// Fills in `{address}` or `{port}` in the advertised listeners from the pod's external Service. If
+/// that has no address, uses the listeners of the pod's former container, or else waits for one.
+async fn fill_from_service(parsed: &Parsed, pod: &str, pattern: &str) -> Result<String, Failure> {
+    let kubernetes = Kubernetes::for_pod()?;
+    let service = format!("{pod}-external");
+    let node_address = parsed.value("node-address").unwrap_or_default();
+    let read = async || {
+        let object = kubernetes.get(SERVICES, &service).await?.unwrap_or_default();
+        Ok::<_, Failure>(with_service(pattern, &object, node_address))
+    };
+
+    match (read().await, former_setting("advertised.listeners")) {
+        (Ok(Some(listeners)), _) | (_, Some(listeners)) => Ok(listeners),
+        // A missing right fails here, without the long wait.
+        (Err(failure), None) => Err(failure),
+        (Ok(None), None) => {
+            until(ADDRESS_MAX, async || {
+                let listeners = read().await?;
+                listeners.ok_or_else(|| Failure::new(format!("Service {service} has no address")))
+            })
+            .await
+        }
+    }
 }
 
 /// Reads a setting of this pod's former container, as a fallback: a later revision may have removed

@@ -1,4 +1,7 @@
 //! Does to the release's objects in Kubernetes the things that Helm cannot do, or forgets.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use serde_json::{Value, json};
 
@@ -18,23 +21,27 @@ pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
     if job.plan.external.is_empty() {
         return Ok(());
     }
+    // The empty selector lists all Services of the namespace.
     for service in job.kubernetes.list(SERVICES, "").await? {
         let spec = &service["spec"];
-        let holder = name(&service);
+        let existing = name(&service);
         for (planned, wanted) in &job.plan.external {
+            let is_same_service = planned == existing;
             let has_port = items(&spec["ports"]).any(|port| port["nodePort"] == wanted.node_port);
-            ensure(planned == holder || !has_port, || {
+            ensure(is_same_service || !has_port, || {
                 format!(
-                    "{planned} would get the node port {}, which {holder} has: choose free ports",
+                    "{planned} would get the node port {}, which {existing} has: choose free ports",
                     wanted.node_port
                 )
             })?;
 
-            let changes_class =
-                !wanted.class.is_empty() && text(&spec["loadBalancerClass"]) != wanted.class;
-            ensure(planned != holder || spec["type"] != "LoadBalancer" || !changes_class, || {
+            let changes_class = is_same_service
+                && spec["type"] == "LoadBalancer"
+                && !wanted.class.is_empty()
+                && text(&spec["loadBalancerClass"]) != wanted.class;
+            ensure(!changes_class, || {
                 format!(
-                    "the loadBalancerClass of {holder} cannot change: upgrade without external.enabled first"
+                    "the loadBalancerClass of {existing} cannot change: upgrade without external.enabled first"
                 )
             })?;
         }
@@ -67,7 +74,8 @@ pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure>
     Ok(())
 }
 
-/// Deletes the objects that only a failed revision had: Helm compares new values with the last that succeeded.
+/// Deletes the objects that only a failed revision had. Helm overlooks them, because it compares new
+/// values with the last revision that succeeded. Their nodes first hand over their replicas and votes.
 pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     if !job.plan.is_current() {
         return Ok(());
@@ -76,7 +84,8 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     let members = job.plan.members();
     let mut sets = job.sets().await?;
     let mut pods = job.pods().await?;
-    sets.retain(|set| job.plan.pools.iter().all(|pool| pool.name != name(set)));
+    let planned_sets: Vec<_> = job.plan.pools.iter().map(|pool| pool.name.as_str()).collect();
+    sets.retain(|set| !planned_sets.contains(&name(set)));
     // A pod has no owner if the upgrade that was to replace its StatefulSet has failed.
     pods.retain(|pod| {
         !members.contains_key(name(pod))
@@ -88,6 +97,7 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
         scaling::release(job, cluster, &leaving).await?;
     }
 
+    // Add the cluster's Services and disruption budgets that the plan does not have.
     let labels = job.plan.labels.iter().map(|(key, value)| format!("{key}={value},"));
     let selector = format!("{}{CLUSTER}={}", labels.collect::<String>(), job.plan.name);
     let mut leftovers = vec![(SETS, sets), (PODS, pods)];
@@ -100,7 +110,8 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     let mut forbidden = Vec::new();
     for (kind, objects) in leftovers {
         for object in objects {
-            let named = format!("{}/{}", kind.1, name(&object));
+            let (_, plural) = kind;
+            let named = format!("{plural}/{}", name(&object));
             if job.kubernetes.delete_if_allowed(kind, &object).await? {
                 say(&format!("{named} is left from an earlier revision, and is deleted\n"))
             } else {

@@ -1,4 +1,7 @@
 //! Makes the Secrets with passwords, and reads them. Never replaces a password that is in use, and never prints one.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,12 +13,14 @@ use super::{Job, ensure, pods, record};
 use crate::command::Failure;
 use vltava_tools::say;
 
-/// Fails if a Secret is missing that the running nodes, their clients or the upgrade need.
+/// Fails if a Secret is missing that the running nodes, their clients or the upgrade need. Checks
+/// nothing if no node exists yet. `existing` has the nodes by the names of their pods.
 pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> {
     let Some(pod) = existing.keys().next() else { return Ok(()) };
     let kubectl = job.plan.kubectl();
     let in_use = job.record().passwords;
 
+    // The Job would give a missing Secret a new password, which is only harmless if nobody uses the old.
     for name in &job.plan.passwords {
         if job.kubernetes.get(SECRETS, name).await?.is_some() {
             continue;
@@ -39,6 +44,8 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
     if !job.plan.chart.is_empty() {
         return Ok(());
     }
+
+    // The Secrets that people supply must exist, and have their keys.
     for (name, key) in &job.plan.secrets {
         let secret = job.kubernetes.get(SECRETS, name).await?.unwrap_or_default();
         ensure(secret["data"][key].is_string(), || {
@@ -48,6 +55,7 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
     for user in
         job.plan.users.iter().flatten().filter(|user| !job.plan.passwords.contains(&user.secret))
     {
+        // A Secret that the Job has no right to read is not checked.
         if let Some(secret) = job.kubernetes.get_if_allowed(SECRETS, &user.secret).await? {
             password_in(&secret, user)?;
         }

@@ -1,4 +1,7 @@
 //! Compares the pods that exist with the plan, and refuses changes that would break the cluster. Pure.
+//!
+//! This runs in the Helm chart's Job before an upgrade. The *plan* is the state that the chart's
+//! values ask for. A *pool* is the nodes of one StatefulSet, and a *member* is the node of one pod.
 
 use std::collections::BTreeSet;
 
@@ -16,33 +19,43 @@ const IDENTITY: &str = "vltava/identity";
 /// Lists the nodes that exist, from both `sets` and `pods`: a StatefulSet may lack a pod for a moment,
 /// and pods may outlive their StatefulSet.
 pub(super) fn members(sets: &[Value], pods: &[Value]) -> Result<Members, Failure> {
-    let identity = |object: &Value, pod: &Value| {
-        let annotation = text(&pod["metadata"]["annotations"][IDENTITY]);
-        serde_json::from_str::<Identity>(annotation).map_err(|error| {
-            Failure::new(format!("{}: the annotation {IDENTITY} is wrong: {error}", name(object)))
-        })
-    };
-
     let mut members = Members::new();
     for set in sets {
         let replicas = set["spec"]["replicas"].as_i64().and_then(|count| count.try_into().ok());
         let pool = Pool {
             name: name(set).to_owned(),
             replicas: replicas.unwrap_or(1),
-            identity: identity(set, &set["spec"]["template"])?,
+            identity: read_identity(name(set), &set["spec"]["template"])?,
             ..Pool::default()
         };
         members.extend(pool.members());
     }
+
+    // What a pod says of itself replaces what its StatefulSet says.
     for pod in pods {
         if let Some(index) = plan::index(name(pod)) {
-            members.insert(name(pod).to_owned(), identity(pod, pod)?.member(index));
+            let identity = read_identity(name(pod), pod)?;
+            members.insert(name(pod).to_owned(), identity.member(index));
         }
     }
     Ok(members)
 }
 
-/// The nodes that the plan removes. The error says why the cluster cannot change to the plan.
+/// Reads the roles and the first node id of a pool from the annotation of a pod, or of a template for
+/// pods. `object_name` is for the error.
+fn read_identity(object_name: &str, pod: &Value) -> Result<Identity, Failure> {
+    let annotation = text(&pod["metadata"]["annotations"][IDENTITY]);
+    serde_json::from_str(annotation).map_err(|error| {
+        Failure::new(format!("{object_name}: the annotation {IDENTITY} is wrong: {error}"))
+    })
+}
+
+fn count_controllers(members: &Members) -> usize {
+    members.values().filter(|member| member.identity.controller).count()
+}
+
+/// Returns the `existing` nodes that the plan removes. Fails if the plan changes the security protocol
+/// between nodes, changes a pod's roles or id, reuses an id, or removes all controllers at once.
 pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String> {
     let wanted = plan.members();
     let mut leaving = Members::new();
@@ -58,7 +71,9 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
         }
 
         let id = member.id;
-        match (wanted.get(pod), wanted.iter().find(|(_, other)| other.id == id)) {
+        let planned_for_pod = wanted.get(pod);
+        let planned_with_id = wanted.iter().find(|(_, other)| other.id == id);
+        match (planned_for_pod, planned_with_id) {
             (Some(same), _) if same == member => {}
             (Some(_), _) => {
                 return Err(format!(
@@ -77,9 +92,8 @@ pub(super) fn leaving(plan: &Plan, existing: &Members) -> Result<Members, String
         }
     }
 
-    let controllers =
-        |members: &Members| members.values().filter(|member| member.identity.controller).count();
-    if controllers(existing) > 0 && controllers(existing) == controllers(&leaving) {
+    let controllers = count_controllers(existing);
+    if controllers > 0 && controllers == count_controllers(&leaving) {
         return Err("all controllers would leave, and the metadata with them: add the new ones first, and remove the \
                     old ones in a second upgrade"
             .to_owned());
@@ -101,9 +115,9 @@ pub(super) fn how_to_stop(plan: &Plan, existing: &Members) -> String {
 /// the whole release, which may have other clusters too.
 pub(super) fn check_name(plan: &Plan, sets: &[Value], pods: &[Value]) -> Result<(), Failure> {
     let templates = sets.iter().map(|set| (name(set), &set["spec"]["template"]));
-    let (own, others): (Vec<_>, Vec<_>) = templates
-        .chain(pods.iter().map(|pod| (name(pod), pod)))
-        .partition(|(name, pod)| plan.owns(name, pod));
+    let named_pods = pods.iter().map(|pod| (name(pod), pod));
+    let (own, others): (Vec<_>, Vec<_>) =
+        templates.chain(named_pods).partition(|(name, pod)| plan.owns(name, pod));
     for (other, pod) in others {
         // The pods of an earlier chart do not say which dependency has made them.
         let chart = pod["metadata"]["annotations"]["vltava/chart"].as_str();
@@ -135,22 +149,22 @@ pub(super) fn runs(pod: &Value) -> bool {
 /// Whether a pod is of no use as it is, and the upgrade has a new template for it. The Job must delete
 /// such a pod, because both a rolling update and Helm's `--wait` would wait for it to get ready.
 pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Value) -> bool {
+    let pod_name = name(pod);
     let pool =
-        plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == name(pod)));
-    let Some((template, member)) =
-        pool.and_then(|pool| pool.template.as_ref()).zip(existing.get(name(pod)))
-    else {
-        return false;
-    };
+        plan.pools.iter().find(|pool| pool.members().any(|(planned, _)| planned == pod_name));
+    let Some(template) = pool.and_then(|pool| pool.template.as_ref()) else { return false };
+    let Some(member) = existing.get(pod_name) else { return false };
 
     let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
     let is_useless = match state {
-        // Such a node waits for the controllers that it has read at its start.
+        // No cluster has formed yet. The node waits for the controllers that it has read at its start,
+        // so it must also restart if they change.
         State::Unformed => {
             return is_outdated
                 || plan::controllers(existing) != plan::controllers(&plan.members());
         }
         State::Running(layout) if member.identity.broker => !layout.serves(member.id),
+        // A controller is of use only while it follows the active one.
         State::Running(layout) => layout.voters.get(&member.id) != Some(&true),
         State::Unknown => false,
     };

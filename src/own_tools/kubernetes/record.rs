@@ -61,16 +61,16 @@ impl Record {
         let Some(config_map) = kubernetes.get_if_allowed(CONFIG_MAPS, &name(plan)).await? else {
             return Ok(None);
         };
-        let text = |key: &str| config_map["data"][key].as_str().unwrap_or("{}");
-        let parse = || -> Result<Self, serde_json::Error> {
-            Ok(Self {
-                users: serde_json::from_str(text(USERS))?,
-                ..serde_json::from_str(text(STATE))?
-            })
-        };
-        parse()
+        Self::parse(&config_map["data"])
             .map(Some)
             .map_err(|error| Failure::new(format!("ConfigMap {}: {error}", name(plan))))
+    }
+
+    /// Parses the `data` of the ConfigMap. A missing key counts as empty.
+    fn parse(data: &Value) -> Result<Self, serde_json::Error> {
+        let users = serde_json::from_str(data[USERS].as_str().unwrap_or("{}"))?;
+        let state = serde_json::from_str(data[STATE].as_str().unwrap_or("{}"))?;
+        Ok(Self { users, ..state })
     }
 
     pub(super) async fn write(&self, kubernetes: &Kubernetes, plan: &Plan) -> Result<(), Failure> {

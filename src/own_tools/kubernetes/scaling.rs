@@ -1,5 +1,9 @@
 //! Adds and removes nodes. A node's pod may go only when it has no replica and no vote; else the Job fails, and the
 //! upgrade with it.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes. A *cordoned*
+//! broker gets no new replicas. `until` retries a step, and `ensure` fails unless a condition holds.
 
 use super::api::name;
 use super::factors::Factors;
@@ -34,30 +38,9 @@ pub(super) async fn check_release(
     cluster: &mut Cluster,
     leaving: &Members,
 ) -> Result<(), Failure> {
-    let record = job.record();
-    let staying = controllers(&job.plan.members());
-    let factors = Factors::new(&job.plan, &record);
-    // Returns whether the nodes can leave, and whether all nodes are up.
-    let judge = async |cluster: &mut Cluster| {
-        let mut layout = moves::final_layout(cluster).await?;
-        layout.cordoned = &layout.cordoned - &record.cordoned;
-        // An earlier Job may have taken the votes of those that stay.
-        for observer in quorum::describe(cluster).await?.observers {
-            if staying.contains(&observer.replica_id) {
-                layout.voters.entry(observer.replica_id).or_insert(true);
-            }
-        }
-        let are_all_up = layout.brokers.values().all(|broker| broker.serves)
-            && layout.voters.values().all(|follows| *follows);
-        let lowered = factors.lowered(&layout);
-        let layout = moves::moved(layout, lowered);
-        let verdict = moves_off(job, &layout, &brokers(leaving))
-            .and(check_voters(&layout, &controllers(leaving)));
-        Ok::<_, Failure>((verdict, are_all_up))
-    };
-
+    let factors = Factors::new(&job.plan, &job.record());
     let (verdict, are_all_up) = until(job.timeout(), async || {
-        judge(cluster).await.map_err(|Failure { why, .. }| {
+        judge_release(job, cluster, leaving, &factors).await.map_err(|Failure { why, .. }| {
             Failure::new(format!(
                 "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
                 job.plan.how_to_begin_again()
@@ -69,7 +52,42 @@ pub(super) async fn check_release(
         return verdict;
     }
     // The node that is missing may only be restarting.
-    until(job.patience(), async || judge(cluster).await?.0).await
+    until(job.patience(), async || {
+        let (verdict, _) = judge_release(job, cluster, leaving, &factors).await?;
+        verdict
+    })
+    .await
+}
+
+/// Simulates the departure of the `leaving` nodes. Returns the verdict on it, and whether all nodes
+/// are up at the moment. The outer error means that the cluster could not be asked.
+async fn judge_release(
+    job: &Job,
+    cluster: &mut Cluster,
+    leaving: &Members,
+    factors: &Factors,
+) -> Result<(Result<(), Failure>, bool), Failure> {
+    let record = job.record();
+    let staying = controllers(&job.plan.members());
+
+    // Ignore what an earlier Job has done, since this one can take it back: its cordons, and the
+    // votes that it has taken from controllers that stay.
+    let mut layout = moves::final_layout(cluster).await?;
+    layout.cordoned = &layout.cordoned - &record.cordoned;
+    for observer in quorum::describe(cluster).await?.observers {
+        if staying.contains(&observer.replica_id) {
+            layout.voters.entry(observer.replica_id).or_insert(true);
+        }
+    }
+    let are_all_up = layout.brokers.values().all(|broker| broker.serves)
+        && layout.voters.values().all(|follows| *follows);
+
+    // Partitions first drop their surplus replicas, and only the rest must move.
+    let lowered = factors.lowered(&layout);
+    let layout = moves::moved(layout, lowered);
+    let verdict = moves_off(job, &layout, &brokers(leaving))
+        .and(check_voters(&layout, &controllers(leaving)));
+    Ok((verdict, are_all_up))
 }
 
 /// Takes replicas and votes away from the nodes that leave. If that fails, the brokers that it has
@@ -81,15 +99,22 @@ pub(super) async fn release(
 ) -> Result<(), Failure> {
     let brokers = brokers(leaving);
     let voters = controllers(leaving);
+    // Finish or cancel an earlier Job's moves, and let its restarts end.
     moves::take_over(job, cluster, &brokers).await?;
     evicting::await_steady(job, leaving).await;
 
     let layout = idle_layout(job, cluster).await?;
-    let takes_replicas = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-    let to_cordon: Ids = brokers.iter().copied().filter(takes_replicas).collect();
+    let to_cordon: Ids = brokers
+        .iter()
+        .copied()
+        .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id))
+        .collect();
     let outcome = async {
         moves::cordon(job, cluster, &to_cordon).await?;
-        topics::apply_default(job, cluster, false).await?;
+
+        // With fewer brokers, first lower `min.insync.replicas` and then the replication factors.
+        let may_rise = false;
+        topics::apply_default(job, cluster, may_rise).await?;
         let lowered = if brokers.is_empty() {
             Assignment::new()
         } else {
@@ -97,6 +122,8 @@ pub(super) async fn release(
         };
         moves::carry_out(job, cluster, &layout, &lowered).await?;
         empty_brokers(job, cluster, &brokers).await?;
+
+        // The controllers that stay should vote before the others give up their votes.
         job.try_for_a_while(async || return_votes(job, cluster).await).await;
         remove_voters(job, cluster, &voters).await
     }
@@ -130,7 +157,8 @@ fn moves_off(job: &Job, layout: &Layout, brokers: &Ids) -> Result<Plan, Failure>
     Ok(moves)
 }
 
-/// Moves all replicas off brokers, and makes sure that they have none.
+/// Moves all replicas off `brokers`, and makes sure that they have none. It takes several rounds if
+/// topics are created meanwhile.
 async fn empty_brokers(job: &Job, cluster: &mut Cluster, brokers: &Ids) -> Result<(), Failure> {
     for _ in 0..ROUNDS_MAX {
         let layout = idle_layout(job, cluster).await?;
@@ -161,9 +189,9 @@ pub(super) fn check_voters(layout: &Layout, leaving: &Ids) -> Result<(), Failure
     if !layout.voters.is_empty() && leaving.iter().all(|id| !layout.voters.contains_key(id)) {
         return Ok(());
     }
-    let staying = || layout.voters.iter().filter(|(id, _)| !leaving.contains(id));
-    ensure(staying().next().is_some(), || "no voter of the quorum would be left".to_owned())?;
-    match staying().find(|(_, follows)| !**follows) {
+    let mut staying = layout.voters.iter().filter(|(id, _)| !leaving.contains(id)).peekable();
+    ensure(staying.peek().is_some(), || "no voter of the quorum would be left".to_owned())?;
+    match staying.find(|(_, follows)| !**follows) {
         Some((id, _)) => {
             Err(Failure::new(format!("controller {id} is down, so no other can leave")))
         }
@@ -171,7 +199,8 @@ pub(super) fn check_voters(layout: &Layout, leaving: &Ids) -> Result<(), Failure
     }
 }
 
-/// Removes voters one by one: first those that are down, and the active controller last.
+/// Removes the `leaving` controllers from the quorum's voters, one by one: first those that are down,
+/// and the active controller last.
 async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Result<(), Failure> {
     until(job.timeout(), async || {
         loop {
@@ -179,10 +208,13 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
             let quorum = quorum::describe(cluster).await?;
             let voters =
                 quorum.current_voters.iter().filter(|voter| leaving.contains(&voter.replica_id));
-            let order = |id: NodeId| (layout.voters.get(&id).copied(), id == quorum.leader_id);
-            let Some(voter) = voters.min_by_key(|voter| order(voter.replica_id)) else {
-                return Ok(());
-            };
+            let next = voters.min_by_key(|voter| {
+                let follows = layout.voters.get(&voter.replica_id).copied();
+                let is_active = voter.replica_id == quorum.leader_id;
+                (follows, is_active)
+            });
+            let Some(voter) = next else { return Ok(()) };
+
             check_voters(&layout, leaving)?;
             let request = RemoveRaftVoterRequest {
                 cluster_id: None,
@@ -201,16 +233,22 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
 /// vote does not ask for it again.
 async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let quorum = quorum::describe(cluster).await?;
+    // The leader reports its own clock as its last fetch, which is thus the latest one.
     let now_ms =
         quorum.current_voters.iter().map(|voter| voter.last_fetch_timestamp).max().unwrap_or(0);
     let voters: Ids = quorum.current_voters.iter().map(|voter| voter.replica_id).collect();
     let missing = &controllers(&job.plan.members()) - &voters;
+
     for observer in
         quorum.observers.iter().filter(|observer| missing.contains(&observer.replica_id))
     {
-        let nodes = job.controllers()?.describe(true, false).await?.brokers;
+        // A voter needs an address, which the controller's registration has.
+        let of_controllers = true;
+        let with_fenced = false;
+        let nodes = job.controllers()?.describe(of_controllers, with_fenced).await?.brokers;
         let node = nodes.into_iter().find(|node| node.broker_id == observer.replica_id);
         let Some(node) = node else { continue };
+        // A voter that does not run would weaken the quorum.
         if now_ms - observer.last_fetch_timestamp >= SILENT_MS {
             continue;
         }
@@ -257,23 +295,26 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
     let (brokers, voters) = until(job.timeout(), async || {
         let pods = job.pods().await?;
         // A node may have restarted after it was released. The quorum may then need it to give up its vote.
-        let voters = departed(job, controllers, true).await?;
+        let of_controllers = true;
+        let voters = departed(job, controllers, of_controllers).await?;
         remove_voters(job, cluster, &voters).await?;
         for pod in pods {
             ensure(members.contains_key(name(&pod)), || format!("{} still exists", name(&pod)))?;
         }
-        Ok((departed(job, cluster, false).await?, voters))
+
+        let of_controllers = false;
+        Ok((departed(job, cluster, of_controllers).await?, voters))
     })
     .await?;
 
-    // A broker may have been removed without the Job before the upgrade.
+    // A broker may have been removed without the Job before the upgrade, and so still have replicas.
     if !brokers.is_empty() {
         moves::take_over(job, cluster, &brokers).await?;
         empty_brokers(job, cluster, &brokers).await?;
     }
 
     for broker_id in brokers {
-        // The setting would outlive the registration, and keep replicas away from the next broker with this id.
+        // A cordon would outlive the registration, and keep replicas away from the next broker with this id.
         moves::uncordon(job, &[broker_id].into()).await?;
         let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
         until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
@@ -287,6 +328,7 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
         say(&format!("controller {controller_id} is unregistered\n"));
     }
 
+    // Note the pods whose volumes are no longer needed.
     job.note(|record| {
         record.departed =
             record.volumes.keys().filter(|pod| !members.contains_key(*pod)).cloned().collect()
@@ -328,33 +370,41 @@ pub(super) async fn note_new_brokers(job: &Job, cluster: &mut Cluster) -> Result
     .await
 }
 
-/// Gives the recorded brokers their share, unless a person has cordoned them.
+/// Moves their share of the replicas to the brokers that the record lists as new, unless a person has
+/// cordoned them.
 pub(super) async fn fill_new_brokers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let filling = job.record().filling;
     if filling.is_empty() {
         return Ok(());
     }
-    let mut plan = async || {
-        let layout = idle_layout(job, cluster).await?;
-        filling.iter().try_for_each(|id| {
-            ensure(layout.serves(*id), || format!("broker {id} does not serve"))
-        })?;
-        let goal = Goal { onto: &filling - &layout.cordoned, ..Goal::default() };
-        let moves = if goal.onto.is_empty() {
-            Plan::default()
-        } else {
-            vltava_planner::plan(&layout, &goal)
-        };
-        Ok((layout, moves.targets))
-    };
 
     // Plan once to see whether anything must move, and again after the pods are replaced.
-    if !until(job.timeout(), &mut plan).await?.1.is_empty() {
+    let (_, targets) =
+        until(job.timeout(), async || plan_filling(job, cluster, &filling).await).await?;
+    if !targets.is_empty() {
         evicting::await_replaced(job).await?;
-        let (layout, targets) = until(job.timeout(), plan).await?;
+        let (layout, targets) =
+            until(job.timeout(), async || plan_filling(job, cluster, &filling).await).await?;
         say(&format!("moving {} to {}\n", counted(targets.len(), "partition"), list(&filling)));
         moves::carry_out(job, cluster, &layout, &targets).await?;
         moving::elect(cluster, &targets.into_keys().collect()).await?;
     }
     job.note(|record| record.filling.clear()).await
+}
+
+/// Returns the layout, and the moves that fill the uncordoned brokers among `filling`. Fails if one of
+/// `filling` does not run.
+async fn plan_filling(
+    job: &Job,
+    cluster: &mut Cluster,
+    filling: &Ids,
+) -> Result<(Layout, Assignment), Failure> {
+    let layout = idle_layout(job, cluster).await?;
+    for id in filling {
+        ensure(layout.serves(*id), || format!("broker {id} does not serve"))?;
+    }
+    let goal = Goal { onto: filling - &layout.cordoned, ..Goal::default() };
+    let moves =
+        if goal.onto.is_empty() { Plan::default() } else { vltava_planner::plan(&layout, &goal) };
+    Ok((layout, moves.targets))
 }

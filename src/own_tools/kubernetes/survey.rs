@@ -1,5 +1,8 @@
 //! Finds the state that an upgrade begins with: the objects in Kubernetes, and whether their nodes are a cluster.
 //! Changes nothing.
+//!
+//! This runs in the Helm chart's Job before an upgrade. The *plan* is the state that the chart's
+//! values ask for. A *pool* is the nodes of one StatefulSet, and a *member* is the node of one pod.
 
 use std::time::Duration;
 
@@ -63,11 +66,13 @@ impl Found {
 /// Asks the controllers whether they have ever formed a cluster, and if so reads its layout. Fails if
 /// the running nodes refuse this Job's login or certificate, since they would refuse new pods too.
 pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result<State, Failure> {
+    // Before an installation, the files with the Job's credentials do not exist.
     let Ok(pool) = connections(job) else { return Ok(State::Unknown) };
     if found.members.is_empty() {
         return Ok(State::Unknown);
     }
 
+    // The plan lacks the addresses of the controllers that leave.
     let leaving_controllers = leaving
         .iter()
         .filter(|(_, member)| member.identity.controller)
@@ -78,15 +83,19 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
         match timeout(ANSWER_MAX, membership::ask(&pool, &address, ListenerKind::Controller)).await
         {
             Ok(Ok(answer)) => match answer.report.stage {
+                // This controller has never been in a cluster.
                 Stage::Empty(node) => {
                     unformed.insert(node.node_id);
                 }
                 _ => return running(job).await,
             },
             Ok(Err(error @ (ClientError::Login(_) | ClientError::Tls(_)))) => refusal = Some(error),
+            // The controller does not answer, which tells nothing.
             _ => {}
         }
     }
+
+    // A refused login does not count if another controller has accepted it.
     ensure(refusal.is_none() || !unformed.is_empty(), || {
         format!(
             "new pods could not reach the nodes that run: {}. The password in the Secret {}-nodes must stay, and \

@@ -1,5 +1,8 @@
 //! Creates the topics of the plan, gives them their partitions and settings, and takes back the settings that have left
 //! it. Never deletes a topic.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,10 +40,11 @@ struct Present {
 impl Present {
     /// Reads the sizes of all topics, and the settings of those in the plan or in the record.
     async fn read(job: &Job, cluster: &mut Cluster) -> Result<Self, ClientError> {
-        let mut present =
-            Self { cluster_wide: dynamic_settings(cluster, "").await?, ..Self::default() };
+        // The empty broker id stands for all brokers.
+        let cluster_wide = dynamic_settings(cluster, "").await?;
+        let mut present = Self { cluster_wide, ..Self::default() };
         for topic in cluster.metadata(None, false).await?.topics {
-            // A partition that moves has more replicas for a while.
+            // Take the smallest count, because a partition that moves has more replicas for a while.
             let replicas = topic
                 .partitions
                 .iter()
@@ -66,8 +70,11 @@ impl Present {
 
     /// The configuration that nodes will have, unless a setting that begins with `needed` is unknown.
     fn config(&self, job: &Job, known: Option<&Known>, needed: &str) -> Option<Config> {
-        let known =
-            known.filter(|known| !known.left_out.iter().any(|key| key.starts_with(needed)))?;
+        let known = known?;
+        if known.left_out.iter().any(|key| key.starts_with(needed)) {
+            return None;
+        }
+
         let mut cluster_wide = self.cluster_wide.clone();
         if let Some(min_in_sync) = next_min_in_sync(job, &self.cluster_wide) {
             cluster_wide.insert(MIN_IN_SYNC.to_owned(), min_in_sync.to_string());
@@ -122,71 +129,106 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
         }
         _ => None,
     };
-    let is_seen = present.is_some();
+    let knows_topics = present.is_some();
     let present = present.unwrap_or_default();
 
+    // With the empty prefix, a configuration counts only if all its settings are known.
     let config = present.config(job, Known::for_brokers(&job.plan).as_ref(), "");
     let controllers = Known::for_controllers(&job.plan);
     // A topic that is older than a rule need not meet it, so rules can be checked only if the
     // existing topics are known.
-    let rules = if is_seen {
+    let rules = if knows_topics {
         present.config(job, controllers.as_ref(), "").and_then(|config| TopicRules::of(&config))
     } else {
         None
     };
-    let number = |given: Option<i32>, key| {
-        given
-            .and_then(|count| usize::try_from(count).ok())
-            .or_else(|| controllers.as_ref()?.number(key))
-            .unwrap_or(1)
+
+    let mut checker = Checker {
+        changes: present.changes(job),
+        names: present
+            .sizes
+            .keys()
+            .map(|name| (name.replace('.', "_"), name.clone()))
+            .collect_map(),
+        present,
+        config,
+        controllers,
+        rules,
     };
+    let outcomes = job
+        .plan
+        .topics
+        .iter()
+        .map(|topic| checker.check(topic).map_err(|why| topic_failure(&topic.name, why)));
+    combine_failures(outcomes)
+}
 
-    let changes = present.changes(job);
-    let none = Settings::new();
-    let mut names: BTreeMap<_, _> =
-        present.sizes.keys().map(|name| (name.replace('.', "_"), name.clone())).collect_map();
+/// Checks the topics of a plan, one after the other.
+struct Checker {
+    present: Present,
+    /// How each topic's settings will change.
+    changes: BTreeMap<String, Change>,
+    /// The names of the existing topics and of those checked so far, by their form with underscores
+    /// for dots. Kafka refuses two topics with the same such form.
+    names: BTreeMap<String, String>,
+    /// The configuration that the brokers will have, if the Job can know it.
+    config: Option<Config>,
+    controllers: Option<Known>,
+    rules: Option<TopicRules>,
+}
 
-    let mut check = |Topic { name, partitions, replicas, config: given }: &Topic| {
-        validate_topic_values(given)?;
-        if let Some(other) =
-            names.insert(name.replace('.', "_"), name.clone()).filter(|other| other != name)
+impl Checker {
+    /// Fails with the reason why the cluster would refuse `topic`.
+    fn check(&mut self, topic: &Topic) -> Result<(), String> {
+        let name = &topic.name;
+        validate_topic_values(&topic.config)?;
+        let colliding = self.names.insert(name.replace('.', "_"), name.clone());
+        if let Some(other) = colliding
+            && other != *name
         {
             return Err(format!("its name differs from {other} only in dots and underscores"));
         }
 
-        let (Some(config), Some(change)) = (&config, changes.get(name)) else { return Ok(()) };
-        let current = present.own.get(name);
-        let settings = &change.applied_to(current.unwrap_or(&none));
+        let (Some(config), Some(change)) = (&self.config, self.changes.get(name)) else {
+            return Ok(());
+        };
+        let current = self.present.own.get(name);
+        let settings = &change.applied_to(current.unwrap_or(&Settings::new()));
         dynamic::validate_topic_change(config, current.unwrap_or(settings), settings)
             .map_err(|error| error.text().to_string())?;
 
+        let Some(rules) = &self.rules else { return Ok(()) };
         let new = topic_rules::Topic {
             name,
-            partitions: number(*partitions, "num.partitions"),
-            replicas: number(replicas.map(i32::from), "default.replication.factor"),
+            partitions: self.count_or_default(topic.partitions, "num.partitions"),
+            replicas: self
+                .count_or_default(topic.replicas.map(i32::from), "default.replication.factor"),
             settings,
         };
-        let broken = rules.as_ref().and_then(|rules| match current.zip(present.sizes.get(name)) {
+        let broken = match current.zip(self.present.sizes.get(name)) {
             Some((settings, &(count, factor))) => {
                 let old =
                     topic_rules::Topic { name, partitions: count, replicas: factor, settings };
+                // An existing topic never loses partitions, and is taken to lose replicas only if
+                // the plan states their number.
                 let partitions =
-                    if partitions.is_some() { new.partitions.max(count) } else { count };
+                    if topic.partitions.is_some() { new.partitions.max(count) } else { count };
                 let replicas =
-                    if replicas.is_some() { new.replicas } else { new.replicas.max(factor) };
+                    if topic.replicas.is_some() { new.replicas } else { new.replicas.max(factor) };
                 rules.newly_broken(rules, old, topic_rules::Topic { partitions, replicas, ..new })
             }
             None => rules.broken_by(new),
-        });
+        };
         broken.map_or(Ok(()), |rule| Err(format!("it would break {rule}")))
-    };
+    }
 
-    combine_failures(
-        job.plan
-            .topics
-            .iter()
-            .map(|topic| check(topic).map_err(|why| topic_failure(&topic.name, why))),
-    )
+    /// The count that the plan gives, or else the controllers' setting `key`, or else 1.
+    fn count_or_default(&self, given: Option<i32>, key: &str) -> usize {
+        given
+            .and_then(|count| usize::try_from(count).ok())
+            .or_else(|| self.controllers.as_ref()?.number(key))
+            .unwrap_or(1)
+    }
 }
 
 fn topic_failure(topic: &str, why: impl std::fmt::Display) -> Failure {
@@ -195,8 +237,9 @@ fn topic_failure(topic: &str, why: impl std::fmt::Display) -> Failure {
 
 /// The `min.insync.replicas` in the nodes' files.
 pub(super) fn planned_min_in_sync(job: &Job) -> Option<usize> {
-    let given = || job.plan.settings.iter().find(|(name, _)| name == MIN_IN_SYNC)?.1.parse().ok();
-    given().or_else(|| Known::for_controllers(&job.plan)?.number(MIN_IN_SYNC))
+    let given = job.plan.settings.iter().find(|(name, _)| name == MIN_IN_SYNC);
+    let parsed = given.and_then(|(_, value)| value.parse().ok());
+    parsed.or_else(|| Known::for_controllers(&job.plan)?.number(MIN_IN_SYNC))
 }
 
 /// The `min.insync.replicas` for the cluster; none if a person has set it, and the values do not.
@@ -231,15 +274,19 @@ pub(super) async fn apply_default(
     job.note(|record| record.min_in_sync.retain(|value| !may_rise || Some(*value) == next)).await
 }
 
-/// Applies all topics that it can, and fails with the names of the others. Unless `may_place` is set,
-/// it changes only settings, and creates no topics or partitions.
+/// Gives the topics of the plan their settings and partitions. A topic that fails holds up no other,
+/// and all failures are reported at the end.
+///
+/// Unless `may_create` is set, it only changes settings, and fails for a topic or partition that is missing.
 pub(super) async fn apply(
     job: &Job,
     cluster: &mut Cluster,
-    may_place: bool,
+    may_create: bool,
 ) -> Result<(), Failure> {
     let present = cluster.retry(async |cluster| Present::read(job, cluster).await).await?;
     let changes = present.changes(job);
+
+    // Record the changes first. A topic's entry becomes final when its change has succeeded.
     let mut recorded: BTreeMap<_, _> =
         changes.iter().map(|(name, change)| (name.clone(), change.during.clone())).collect_map();
     job.note(|record| record.topics.clone_from(&recorded)).await?;
@@ -265,7 +312,7 @@ pub(super) async fn apply(
             .get(&topic.name)
             .map(|(count, _)| i32::try_from(*count).unwrap_or(i32::MAX));
         outcomes.push(
-            place(cluster, topic, count, may_place)
+            create_or_grow(cluster, topic, count, may_create)
                 .await
                 .map_err(|failure| topic_failure(&topic.name, failure.why)),
         );
@@ -290,13 +337,14 @@ pub(super) async fn alter(
 
 /// Creates a topic, or adds partitions to it. `count` is its present number of partitions, if it
 /// exists.
-async fn place(
+async fn create_or_grow(
     cluster: &mut Cluster,
     topic: &Topic,
     count: Option<i32>,
-    may_place: bool,
+    may_create: bool,
 ) -> Result<(), Failure> {
     let Topic { name, partitions, replicas, config } = topic;
+    // The topic exists, and has enough partitions, or the plan states no number.
     if let Some(count) = count.filter(|count| Some(*count) >= *partitions) {
         // The values of an earlier revision cannot be edited, so a failure would make a rollback impossible.
         if partitions.is_some_and(|wanted| wanted < count) {
@@ -305,21 +353,20 @@ async fn place(
         return Ok(());
     }
 
-    ensure(may_place, || "it lacks partitions".to_owned())?;
-    let (late, first): (Settings, Settings) =
+    ensure(may_create, || "it lacks partitions".to_owned())?;
+
+    // Some settings can only be set once the topic exists. -1 asks for the brokers' default.
+    let (late, initial): (Settings, Settings) =
         config.clone().into_iter().partition(|(key, _)| LATE.contains(&&**key));
-    let new = topics::new(name, partitions.unwrap_or(-1), replicas.unwrap_or(-1), first);
+    let new = topics::new(name, partitions.unwrap_or(-1), replicas.unwrap_or(-1), initial);
     let request = topics::create_request(vec![new], TIMEOUT_MS);
+    let all_settings = config.clone().into_iter().map(|(key, value)| (key, Some(value)));
+
     match cluster.retry(async |cluster| cluster.call(&request).await).await {
         Ok(_) => {
             say(&format!("topic {name} is created\n"));
             if !late.is_empty() {
-                alter(
-                    cluster,
-                    name,
-                    config.clone().into_iter().map(|(key, value)| (key, Some(value))),
-                )
-                .await?;
+                alter(cluster, name, all_settings).await?;
             }
             return Ok(());
         }
@@ -327,12 +374,12 @@ async fn place(
         Err(error) => return Err(error.into()),
     }
 
-    // A client may have created it a moment ago.
-    alter(cluster, name, config.clone().into_iter().map(|(key, value)| (key, Some(value)))).await?;
+    // The topic exists. A client may have created it a moment ago, without the settings.
+    alter(cluster, name, all_settings).await?;
     let existing =
         cluster.retry(async |cluster| topics::find(cluster, name).await).await?.partitions;
-    if let Some(wanted) = partitions
-        .filter(|wanted| usize::try_from(*wanted).is_ok_and(|wanted| wanted > existing.len()))
+    if let Some(wanted) = *partitions
+        && usize::try_from(wanted).is_ok_and(|wanted| wanted > existing.len())
     {
         topics::add_partitions(cluster, [(name.clone(), None)], wanted, TIMEOUT_MS).await?;
         say(&format!("topic {name} has {wanted} partitions now\n"));

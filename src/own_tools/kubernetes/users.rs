@@ -2,6 +2,9 @@
 //!
 //! A user or an ACL is deleted only if it is in the record and has left the plan, so those that somebody has made by
 //! hand stay.
+//!
+//! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
+//! values ask for, and the *record* is what earlier Jobs have noted of their changes.
 
 use std::collections::BTreeSet;
 
@@ -21,17 +24,19 @@ use vltava_tools::say;
 /// Brings credentials and ACLs in line with the plan: adds the new ACLs, deletes the users and ACLs
 /// that have left the plan, and sets each password.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    // Note which Secrets are in use, so that a later Job does not replace a missing one.
     job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
+    // The plan has no list of users if the cluster has no authentication.
     let Some(users) = &job.plan.users else { return Ok(()) };
     let wanted: Users = users
         .iter()
         .map(|user| (user.name.clone(), user.acls.iter().cloned().collect()))
         .collect_map();
-    let applied = job.record().users;
+    let recorded = job.record().users;
 
     // Record the old and the new ACLs first, so that the next run knows of everything that this one
     // may have made before it failed.
-    let mut old_and_new = applied.clone();
+    let mut old_and_new = recorded.clone();
     for (user, rules) in &wanted {
         old_and_new.entry(user.clone()).or_default().extend(rules.iter().cloned());
     }
@@ -43,18 +48,20 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         cluster.retry(async |cluster| cluster.call(&request).await).await?;
     }
 
-    for name in applied.keys().filter(|name| !wanted.contains_key(*name)) {
+    for name in recorded.keys().filter(|name| !wanted.contains_key(*name)) {
         let deleted = [Mechanism::Sha512];
         match cluster.retry(async |cluster| users::alter(cluster, name, &deleted, &[]).await).await
         {
+            // A credential that is not found was deleted by an earlier attempt.
             Err(error) if error.code() != Some(ErrorCode::ResourceNotFound) => {
                 return Err(error.into());
             }
             _ => say(&format!("user {name} is deleted\n")),
         }
     }
+
     let obsolete: Vec<_> =
-        (&acls_of(&applied)? - &wanted_acls).into_iter().map(acls::exactly).collect();
+        (&acls_of(&recorded)? - &wanted_acls).into_iter().map(acls::exactly).collect();
     if !obsolete.is_empty() {
         for deleted in
             cluster.retry(async |cluster| acls::delete(cluster, obsolete.clone()).await).await?

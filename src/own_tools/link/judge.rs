@@ -2,6 +2,10 @@
 //!
 //! An obstacle is something that works at the source and would not after a switch. A difference is something that would
 //! work differently.
+//!
+//! A cluster mirror, or *link*, copies topics from a source cluster to a destination, and its *sync*
+//! copies settings, offsets and ACLs. In a switch or a failover the clients move to the destination,
+//! which is called "here". Each note has a level, a kind, a subject, a cause, and advice (`next`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +17,6 @@ use crate::takeover::check::report::{Findings, Level, list_some};
 use crate::units;
 use vltava_config::master_key;
 use vltava_metadata::masks::{strategies, tags_in};
-use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::link_sync::{Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
@@ -87,7 +90,8 @@ impl Notes {
     }
 }
 
-/// Finds everything that would go wrong after a switch. `mirrors` are the topics of the link.
+/// Finds everything that would go wrong if clients moved from the source to the destination.
+/// `mirrors` are the topics of the link, and `accepted` turns some obstacles into mere differences.
 pub(super) fn judge(
     source: &Side,
     destination: &Side,
@@ -97,16 +101,19 @@ pub(super) fn judge(
     let mut notes = Notes::default();
     let running: Vec<_> =
         mirrors.iter().filter(|described| described.mirror.phase != Phase::Stopped).collect();
-    let mut names: BTreeSet<_> = running.iter().map(|described| described.topic.as_str()).collect();
-    // A group that moves needs its offsets in the destination's own topics too.
+    let mut shared_topics: BTreeSet<_> =
+        running.iter().map(|described| described.topic.as_str()).collect();
+    // The topics that the source mirrors from the destination are in both clusters too, and a
+    // consumer group that moves needs its offsets in them.
     if !running.is_empty() {
-        names.extend(source.mirrored_back.iter().flatten().map(String::as_str));
+        shared_topics.extend(source.mirrored_back.iter().flatten().map(String::as_str));
     }
-    check_coverage(&mut notes, source, destination, &names);
+    check_coverage(&mut notes, source, destination, &shared_topics);
 
     for described in running {
         check_progress(&mut notes, described);
         let name = &described.topic;
+        // The source hides (masks) some fields from users without a permission, as from the link's.
         if described.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
             let cause =
                 "records have arrived without their masked fields, and a failover loses them";
@@ -117,6 +124,7 @@ pub(super) fn judge(
         }
 
         match source.topics.get(name).zip(destination.topics.get(name)) {
+            // The settings are empty if the user may not read them.
             Some((in_source, in_destination))
                 if !in_source.settings.is_empty() && !in_destination.settings.is_empty() =>
             {
@@ -135,14 +143,15 @@ pub(super) fn judge(
     if let Some((in_source, in_destination)) =
         notes.both("groups", &source.groups, &destination.groups)
     {
-        compare_groups(&mut notes, in_source, in_destination, &names);
+        compare_groups(&mut notes, in_source, in_destination, &shared_topics);
     }
     compare_rights(&mut notes, source, destination, accepted);
     compare_registries(&mut notes, source, destination);
     compare_clocks(&mut notes, source.clock_ms.zip(destination.clock_ms));
 
     let mut findings = Findings::default();
-    for ((level, kind, cause, next), places) in notes.0 {
+    let Notes(grouped) = notes;
+    for ((level, kind, cause, next), places) in grouped {
         findings.add(level, kind, list_some(places), cause, next);
     }
     findings
@@ -172,13 +181,14 @@ pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> b
 }
 
 /// Notes the source's topics that are not among the `mirrored` ones, and a source that cannot be
-/// fenced.
+/// fenced, which means made to refuse writes.
 fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
     let next = "vltava cluster-mirrors --start, if clients need them";
     if mirrored.is_empty() {
         notes.add(Obstacle, "topics", "the cluster mirror", "it mirrors no topic", next);
     }
 
+    // Only a source that supports fencing answers which topics it mirrors back.
     if source.mirrored_back.is_none() {
         let cause = "it runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no client on";
         notes.add(
@@ -190,6 +200,7 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
         );
     }
 
+    // A cluster's private topics hold its own state, and are not meant to be mirrored.
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
         let cause = if destination.topics.contains_key(name) {
@@ -201,10 +212,11 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
     }
 }
 
-/// Notes the partitions of a mirrored topic that are not being copied, or lag.
+/// Notes the partitions of a mirrored topic that are not being copied or lag by too long, and the
+/// number of records that have not arrived yet.
 fn check_progress(notes: &mut Notes, Described { topic, mirror, partitions }: &Described) {
     for status in partitions {
-        let place = format!("{topic}-{}", status.partition);
+        let partition = format!("{topic}-{}", status.partition);
         let is_late = status.lag_ms.is_some_and(|ms| ms >= LAGGING_MS);
         let (level, kind, cause) = match (status.state(mirror.phase), problem(status)) {
             (State::Failed, why) => (Obstacle, "state", format!("failed: {}", why.unwrap_or(""))),
@@ -221,7 +233,7 @@ fn check_progress(notes: &mut Notes, Described { topic, mirror, partitions }: &D
             }
             _ => continue,
         };
-        notes.add(level, kind, place, cause, DESCRIBE);
+        notes.add(level, kind, partition, cause, DESCRIBE);
     }
 
     let lag: i64 = partitions.iter().filter_map(|status| status.lag()).sum();
@@ -268,6 +280,7 @@ fn compare_replicas(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
 
 /// Notes the limits of a topic that are stricter at the destination, and policies that differ.
 fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destination: &Topic) {
+    // The kind of finding, the setting, and the harm if it is lower at the destination.
     let limits = [
         ("retention", "retention.ms", "records are deleted earlier"),
         ("retention", "retention.bytes", "records are deleted earlier"),
@@ -295,9 +308,8 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
         if kind == "compaction" && !is_compacted {
             continue;
         }
-        if limit(in_destination, key)
-            .zip(limit(in_source, key))
-            .is_some_and(|(here, there)| here < there)
+        if let (Some(here), Some(there)) = (limit(in_destination, key), limit(in_source, key))
+            && here < there
         {
             let cause = format!("{key} is lower than at the source: {harm}");
             notes.add(Obstacle, kind, name, cause, SETTING);
@@ -305,16 +317,8 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
     }
 
     for (level, key) in [(Obstacle, "cleanup.policy"), (Difference, "message.timestamp.type")] {
-        let words = |topic: &Topic| -> Names {
-            let words = topic
-                .settings
-                .get(key)
-                .into_iter()
-                .flat_map(|value| vltava_protocol::types::list_items(value));
-            words.map(|word| word.trim().to_owned()).collect()
-        };
-        let here = words(in_destination);
-        let there = words(in_source);
+        let here = list_setting(in_destination, key);
+        let there = list_setting(in_source, key);
         if here != there {
             let cause = format!("{key} is {}, at the source {}", list_some(here), list_some(there));
             notes.add(level, "settings", name, cause, SETTING);
@@ -322,7 +326,23 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
     }
 }
 
-/// Compares the topic settings that the mirror does not sync from source to destination.
+/// The elements of a setting that is a list, whatever their order.
+fn list_setting(topic: &Topic, key: &str) -> Names {
+    let Some(value) = topic.settings.get(key) else { return Names::new() };
+    vltava_protocol::types::list_items(value).map(|word| word.trim().to_owned()).collect()
+}
+
+fn is_encrypted(topic: &Topic) -> bool {
+    topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
+}
+
+/// Whether the topic refuses records without a registered schema.
+fn is_validated(topic: &Topic) -> bool {
+    VALIDATIONS.iter().any(|key| topic.settings.get(*key).is_some_and(|value| value == "true"))
+}
+
+/// Compares what a mirror does not take over from its source topic: the topic id, storage in an
+/// object store, encryption, and the validation of schemas.
 fn compare_features(
     notes: &mut Notes,
     name: &str,
@@ -348,17 +368,11 @@ fn compare_features(
         notes.add(level, "remote-storage", name, cause, next);
     }
 
-    let is_encrypted = |topic: &Topic| {
-        topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
-    };
     if is_encrypted(in_source) && !is_encrypted(in_destination) {
         let cause = "only the source has an encryption.key: the records may be unencrypted here";
         notes.add(Difference, "encryption", name, cause, CONFIGURE);
     }
 
-    let is_validated = |topic: &Topic| {
-        VALIDATIONS.iter().any(|key| topic.settings.get(*key).is_some_and(|value| value == "true"))
-    };
     if is_validated(in_source) && !is_validated(in_destination) {
         let cause = "only the source validates schema ids: any record would be accepted";
         notes.add(Difference, "validation", name, cause, CONFIGURE);
@@ -390,7 +404,8 @@ fn compare_masks(notes: &mut Notes, name: &str, in_source: &Topic, in_destinatio
     }
 }
 
-/// Notes the groups whose offsets in `mirrored` topics are missing at the destination, or older.
+/// Notes the consumer groups whose committed offsets in `mirrored` topics are missing at the
+/// destination, or older there, so that they would read records again.
 fn compare_groups(
     notes: &mut Notes,
     in_source: &Groups,
@@ -405,7 +420,8 @@ fn compare_groups(
         {
             match in_destination.get(group).and_then(|offsets| offsets.get(partition)) {
                 Some(copied) => {
-                    read_again = read_again.saturating_add(offset.saturating_sub(*copied).max(0))
+                    let behind = offset.saturating_sub(*copied).max(0);
+                    read_again = read_again.saturating_add(behind);
                 }
                 None => is_missing = true,
             }
@@ -436,6 +452,15 @@ fn missing_acl(notes: &mut Notes, acl: &Acl, accepted: &Accepted) {
 
 /// Compares the authorizers and their ACLs, the quotas, and the SCRAM users.
 fn compare_rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
+    compare_acls(notes, source, destination, accepted);
+    compare_quotas(notes, source, destination);
+    compare_users(notes, source, destination, accepted);
+}
+
+/// Notes where the two clusters authorize differently. A cluster decides by ACLs, by a policy of Open
+/// Policy Agent, or not at all.
+fn compare_acls(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
+    // The pair has the ACLs of the source and of the destination, each `None` if it uses none.
     match notes.both("acls", &source.acls, &destination.acls) {
         Some((_, None)) if destination.has_policy => {
             let cause = "Open Policy Agent decides there, and its policy cannot be compared";
@@ -472,9 +497,12 @@ fn compare_rights(notes: &mut Notes, source: &Side, destination: &Side, accepted
             let cause = "it has an authorizer, unlike the source: clients need ACLs";
             notes.add(Difference, "acls", "the destination", cause, "vltava acls --add");
         }
+        // Neither has an authorizer, or `both` has noted that one cannot be asked.
         _ => {}
     }
+}
 
+fn compare_quotas(notes: &mut Notes, source: &Side, destination: &Side) {
     if let Some((in_source, in_destination)) =
         notes.both("quotas", &source.quotas, &destination.quotas)
     {
@@ -487,11 +515,14 @@ fn compare_rights(notes: &mut Notes, source: &Side, destination: &Side, accepted
             notes.add(Difference, "quotas", quota, cause, CONFIGURE);
         }
     }
+}
 
+fn compare_users(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
     if let Some((in_source, in_destination)) =
         notes.both("users", &source.users, &destination.users)
     {
         for user in in_source.difference(in_destination) {
+            // A user has the form `NAME (MECHANISM)`.
             if user.rsplit_once(" (").is_some_and(|(name, _)| accepted.has_user(name)) {
                 notes.add(Difference, "users", user, "users that only the source needs", UNNEEDED);
                 continue;
@@ -522,10 +553,11 @@ fn compare_registries(notes: &mut Notes, source: &Side, destination: &Side) {
 
 /// Compares the schemas. Records name their schema by id, so an id must mean the same on both sides.
 fn compare_schemas(notes: &mut Notes, in_source: &Schemas, in_destination: &Schemas) {
-    let texts: BTreeMap<_, _> = in_destination
-        .iter()
-        .map(|((subject, _), (id, text))| ((context(subject), *id), text))
-        .collect_map();
+    let mut texts = BTreeMap::new();
+    for ((subject, _), (id, text)) in in_destination {
+        texts.insert((context(subject), *id), text);
+    }
+
     for (key, (id, text)) in in_source {
         let (subject, version) = key;
         let cause = match (texts.get(&(context(subject), *id)), in_destination.get(key)) {

@@ -1,4 +1,5 @@
-//! Asks one cluster for all that its clients rely on. No request here changes or creates anything.
+//! Asks one of the two clusters of a cluster mirror for all that its clients rely on, so that
+//! `vltava link check` can compare them. No request here changes or creates anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -95,14 +96,16 @@ pub(super) struct Side {
     pub(super) clock_ms: Option<Millis>,
 }
 
-/// Reads a cluster's state, except its schemas. Only a failure to read the topics is an error.
+/// Reads a cluster's state, except `schemas` and `mirrored_back`, which the caller fills in. Only a
+/// failure to read the topics is an error: any other is stored as the reason why that part is unknown.
 pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     let why = |error: ClientError| error.to_string();
     let topics = topics(cluster).await?;
     let groups = groups(cluster).await.map_err(why);
     let acls = acls(cluster).await.map_err(why);
     let (acls, has_policy) = match (acls, admin::acls::has_policy(cluster).await) {
-        // Only the settings tell a cluster with a policy from one that is open to all.
+        // A cluster without ACLs is either open to all, or asks Open Policy Agent. Only its settings
+        // tell which, so without them its authorization is unknown.
         (Ok(None), Err(error)) => {
             (Err(format!("authorizer.class.name cannot be read: {error}")), false)
         }
@@ -122,12 +125,13 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
     })
 }
 
-/// Reads all topics, with the settings that are compared.
+/// Reads all topics, with the settings that are compared. A topic's numbers of replicas and of
+/// in-sync replicas are the lowest among its partitions.
 async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, ClientError> {
     let mut topics = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {
         let partitions = &topic.partitions;
-        let seen = Topic {
+        let summary = Topic {
             id: topic.topic_id,
             partitions: partitions.len(),
             replicas: partitions
@@ -142,7 +146,7 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
                 .unwrap_or(0),
             settings: BTreeMap::new(),
         };
-        topics.insert(topic.name.unwrap_or_default(), seen);
+        topics.insert(topic.name.unwrap_or_default(), summary);
     }
 
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
@@ -223,10 +227,12 @@ async fn clock_ms(cluster: &mut Cluster) -> Option<Millis> {
 
 /// Converts a registry's list of schema versions into the form that is compared.
 pub(super) fn schemas(versions: &[Value]) -> Schemas {
-    let version = |entry: &Value| {
-        let key = (entry["subject"].as_str()?.to_owned(), entry["version"].as_i64()?);
-        let text: String = entry["schema"].as_str()?.split_whitespace().collect();
-        Some((key, (entry["id"].as_i64()?, text)))
-    };
-    versions.iter().filter_map(version).collect_map()
+    versions.iter().filter_map(parse_version).collect_map()
+}
+
+/// Returns the subject and version of a registry's entry, and its id and its schema without blanks.
+fn parse_version(entry: &Value) -> Option<((String, i64), (i64, String))> {
+    let key = (entry["subject"].as_str()?.to_owned(), entry["version"].as_i64()?);
+    let text: String = entry["schema"].as_str()?.split_whitespace().collect();
+    Some((key, (entry["id"].as_i64()?, text)))
 }

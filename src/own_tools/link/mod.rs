@@ -1,5 +1,9 @@
 //! `vltava link check`: what would go wrong if clients switched to the destination of a cluster mirror.
 //!
+//! A *link*, or cluster mirror, copies topics from a source cluster to a destination. An *obstacle* is
+//! something that works at the source and would not at the destination. A *difference* is something
+//! that would work differently.
+//!
 //! `look` asks one cluster, and changes nothing. `judge` compares the two, and is pure.
 
 mod judge;
@@ -38,8 +42,10 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
 
     let link = mirrors::link(cluster, parsed.value("mirror").unwrap_or_default()).await?;
-    let (findings, is_blind) =
-        findings(parsed, &mut mirrors::source(parsed, &link)?, cluster, &link, None).await?;
+    let mut source = mirrors::source(parsed, &link)?;
+    let (findings, may_hide_obstacles) =
+        findings(parsed, &mut source, cluster, &link, None).await?;
+
     let from = link.get(BOOTSTRAP).unwrap_or_default();
     let report = Report {
         subject: format!("a fail-over of cluster mirror {}, from {from}", link.name),
@@ -53,7 +59,7 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
 
     let obstacles = report.findings.with_level(Level::Obstacle).count();
-    if obstacles == 0 && is_blind && !parsed.has("allow-unchecked") {
+    if obstacles == 0 && may_hide_obstacles && !parsed.has("allow-unchecked") {
         return Err(Failure::new(
             "the parts that were not checked may have obstacles: ask as users who may describe both clusters \
              (--source-config, --command-config), or add --allow-unchecked",
@@ -87,19 +93,26 @@ pub(super) async fn findings(
         source.schemas = Some(read_schemas(parsed, source_registry).await);
         destination.schemas = Some(read_schemas(parsed, destination_registry).await);
     }
-    let id = cluster.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
-    source.mirrored_back = match questions::ask(source_cluster, &MirroredQuestion(id)).await {
-        Err(ClientError::Unsupported(_)) => None,
-        answer => Some(answer.map_err(at_source)?.mirrored.into_keys().collect()),
-    };
+
+    // Ask the source which topics it mirrors from this cluster. Kafka and earlier releases cannot say.
+    let destination_id = cluster.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+    source.mirrored_back =
+        match questions::ask(source_cluster, &MirroredQuestion(destination_id)).await {
+            Err(ClientError::Unsupported(_)) => None,
+            answer => Some(answer.map_err(at_source)?.mirrored.into_keys().collect()),
+        };
 
     let mut topics = describe(cluster, None).await?;
     topics.retain(|described| {
         described.mirror.link == link.name
             && switched.is_none_or(|names| names.binary_search(&described.topic).is_ok())
     });
-    let ignored = parsed.values("ignore-user");
-    let ignored = ignored.iter().map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
+
+    // The destination need not have the users of `--ignore-user`, nor the one that the link logs in as.
+    let ignored = parsed
+        .values("ignore-user")
+        .iter()
+        .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
     let accepted = Accepted {
         remote_topics: link.filter("remote.topics"),
         source_users: ignored.chain(source_user(cluster, &link.name).await?).collect(),
@@ -109,14 +122,15 @@ pub(super) async fn findings(
     let mut findings = judge::judge(&source, &destination, &topics, &accepted);
     judge::sync(&mut findings, &copier_status(cluster, &link.name).await?);
     if switched.is_some() {
-        // A switch waits for the last records and offsets, and names the topics that stay.
+        // A planned switch waits for the last records and offsets, and itself names the topics that
+        // stay behind, so these differences do not apply.
         findings.retain(|finding| {
             finding.level != Level::Difference
                 || !["lag", "groups", "topics"].contains(&finding.kind)
         });
     }
-    let is_blind = judge::may_hide_obstacles(&findings, registries.is_some());
-    Ok((findings, is_blind))
+    let may_hide_obstacles = judge::may_hide_obstacles(&findings, registries.is_some());
+    Ok((findings, may_hide_obstacles))
 }
 
 /// The properties for the registry in the option `url`, or else in the profile; none if neither names one.
@@ -129,7 +143,9 @@ fn registry_properties(
         return Ok(None);
     }
     let mut properties = mirrors::properties(parsed, file)?;
-    properties.extend(parsed.value(url).map(|url| (registry::URL.to_owned(), url.to_owned())));
+    if let Some(url) = parsed.value(url) {
+        properties.push((registry::URL.to_owned(), url.to_owned()));
+    }
     if tool::property(&properties, registry::URL).is_none() {
         return Ok(None);
     }

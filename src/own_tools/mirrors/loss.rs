@@ -1,4 +1,8 @@
 //! Reports on mirrors: what a stop waits for, what it lost, and what a start or a recovery would truncate. Pure.
+//!
+//! A mirror is a read-only topic that is copied from a source cluster over a *link*. Stopping it makes
+//! it writable: either *gracefully*, after the source's last records, or at once, in a *failover*. To
+//! *fence* the source is to make it refuse writes.
 
 use std::collections::BTreeMap;
 
@@ -30,20 +34,20 @@ pub(super) struct Cut {
 impl Cut {
     /// The truncations that a preview reports for a topic's partitions.
     pub(super) fn from_preview(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
-        let cut = |(partition, loss): (PartitionId, Loss)| {
-            let records = loss.total();
-            let head = loss.head;
-            let whole = loss.is_whole;
-            Self { topic: topic.to_owned(), partition, records, head, whole }
-        };
-        lost.into_iter().map(cut).filter(|cut| cut.records > 0).collect()
+        let cuts = lost.into_iter().map(|(partition, loss)| Self {
+            topic: topic.to_owned(),
+            partition,
+            records: loss.total(),
+            head: loss.head,
+            whole: loss.is_whole,
+        });
+        cuts.filter(|cut| cut.records > 0).collect()
     }
 
     /// Describes, for the user, the records that the truncation removes.
     fn parts(&self) -> String {
-        let count = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
-        let head = count(self.head);
-        let tail = count(self.records - self.head);
+        let head = record_count(self.head);
+        let tail = record_count(self.records - self.head);
         match self.head {
             _ if self.whole => format!("its {tail}, to be copied again from the source"),
             0 => format!("its last {tail}, which the source lacks"),
@@ -51,6 +55,10 @@ impl Cut {
             _ => format!("its first {head} and its last {tail}, which the source lacks"),
         }
     }
+}
+
+fn record_count(count: i64) -> String {
+    format!("{count} record{}", if count == 1 { "" } else { "s" })
 }
 
 fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
@@ -96,14 +104,11 @@ pub(super) fn is_writable(topic: &Described) -> bool {
 
 /// The topics of `stopped` that did not stop gracefully, and were not stopped `before` the command.
 pub(super) fn unconfirmed(before: &[Described], stopped: &[Described]) -> Vec<String> {
-    let was_running = |name: &str| {
-        before
-            .iter()
-            .any(|described| described.topic == name && described.mirror.phase != Phase::Stopped)
-    };
-    let ungraceful = stopped
-        .iter()
-        .filter(|described| !described.mirror.is_in_order && was_running(&described.topic));
+    let running = before.iter().filter(|described| described.mirror.phase != Phase::Stopped);
+    let was_running: Vec<_> = running.map(|described| &described.topic).collect();
+    let ungraceful = stopped.iter().filter(|described| {
+        !described.mirror.is_in_order && was_running.contains(&&described.topic)
+    });
     ungraceful.map(|described| described.topic.clone()).collect()
 }
 
@@ -161,13 +166,14 @@ fn stops(topic: &Described) -> impl Iterator<Item = (PartitionId, &Stop)> {
 }
 
 fn total(topics: &[Described]) -> i64 {
-    let lost = |topic: &Described| -> i64 {
-        stops(topic).filter_map(|(_, stop)| known_lost(topic, stop)).sum()
-    };
-    topics.iter().map(lost).sum()
+    topics
+        .iter()
+        .flat_map(|topic| stops(topic).filter_map(|(_, stop)| known_lost(topic, stop)))
+        .sum()
 }
 
-/// Formats the outcome of stopping mirrored topics as text.
+/// Formats the outcome of stopping mirrored topics as text: a table of where each partition has
+/// stopped, what is known to be lost, and whether the source still takes writes.
 pub(super) fn text(topics: &[Described]) -> String {
     if topics.is_empty() {
         return String::new();
@@ -189,6 +195,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     let heads =
         ["TOPIC", "PARTITION", "STOPPED-AT", "SOURCE-OFFSET", "KNOWN-LOST", "ABORTED-TRANSACTIONS"];
 
+    // `is_in_order` means a graceful stop, in which the source has confirmed its last offsets.
     let verdict = if topics.iter().all(|topic| topic.mirror.is_in_order) {
         "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
              now on are not copied.\n"
@@ -207,7 +214,7 @@ pub(super) fn text(topics: &[Described]) -> String {
         .chain(topics.iter().filter_map(masked_line))
         .collect();
 
-    let has = |handover| topics.iter().any(|topic| topic.mirror.handover == Some(handover));
+    // If the topics differ, print the first of these that applies, which needs the most care.
     let fates = [
         (Handover::Unfenced, "The source cannot be fenced: keep its producers away from it.\n"),
         (
@@ -216,8 +223,11 @@ pub(super) fn text(topics: &[Described]) -> String {
         ),
         (Handover::Fenced, "The source is fenced, and keeps its records.\n"),
     ];
-    let source =
-        fates.into_iter().find(|(handover, _)| has(*handover)).map_or("", |(_, text)| text);
+    let handovers: Vec<_> = topics.iter().filter_map(|topic| topic.mirror.handover).collect();
+    let source = fates
+        .into_iter()
+        .find(|(handover, _)| handovers.contains(handover))
+        .map_or("", |(_, text)| text);
     format!(
         "{}\n{verdict}{caveats}{source}These topics accept writes now.\n",
         columns(&heads, &rows)
@@ -251,31 +261,33 @@ pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Op
     ))
 }
 
+/// The outcome of stopping one mirrored topic, with each partition that has stopped.
+fn topic_json(topic: &Described) -> Value {
+    let mut partitions = Vec::new();
+    for (partition, stop) in stops(topic) {
+        let aborted = stop
+            .aborted
+            .iter()
+            .map(|(id, first)| json!({"producer_id": id, "first_offset": first}));
+        partitions.push(json!({
+            "partition": partition,
+            "stopped_at": stop.at.offset,
+            "source_offset": stop.source_end,
+            "known_lost": known_lost(topic, stop),
+            "expired": expired(topic, partition),
+            "aborted_transactions": stop.aborted_count,
+            "aborted": aborted.collect::<Vec<_>>(),
+        }));
+    }
+
+    let is_masked = topic.partitions.iter().any(|status| status.stored.masked_from.is_some());
+    json!({"topic": topic.topic, "in_order": topic.mirror.is_in_order, "masked": is_masked, "partitions": partitions})
+}
+
 /// Formats the outcome of stopping mirrored topics as JSON.
 pub(super) fn json(topics: &[Described]) -> Value {
-    let topic = |topic: &Described| {
-        let partitions = stops(topic).map(|(partition, stop)| {
-            let aborted = stop
-                .aborted
-                .iter()
-                .map(|(id, first)| json!({"producer_id": id, "first_offset": first}));
-            json!({
-                "partition": partition,
-                "stopped_at": stop.at.offset,
-                "source_offset": stop.source_end,
-                "known_lost": known_lost(topic, stop),
-                "expired": expired(topic, partition),
-                "aborted_transactions": stop.aborted_count,
-                "aborted": aborted.collect::<Vec<_>>(),
-            })
-        });
-
-        let partitions: Vec<_> = partitions.collect();
-        let is_masked = topic.partitions.iter().any(|status| status.stored.masked_from.is_some());
-        json!({"topic": topic.topic, "in_order": topic.mirror.is_in_order, "masked": is_masked, "partitions": partitions})
-    };
     json!({
-        "topics": topics.iter().map(topic).collect::<Vec<_>>(),
+        "topics": topics.iter().map(topic_json).collect::<Vec<_>>(),
         "known_lost": total(topics),
         "is_loss_complete": !topics.is_empty() && topics.iter().all(|topic| topic.mirror.is_in_order),
     })

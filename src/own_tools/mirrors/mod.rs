@@ -1,6 +1,10 @@
 //! `vltava cluster-mirrors`: the links to other clusters and their topics, with the actions of KIP-1279.
 //!
 //! `start`, `stop`, `switch` and `recover` have several steps. `report` and `loss` make the output, and are pure.
+//!
+//! A *link*, called a cluster mirror in the output, has the settings for reaching a source cluster. A
+//! *mirror* is a read-only topic that is copied over it. The link's *sync* copies the rest at
+//! intervals, such as settings and the offsets of groups.
 
 mod loss;
 mod recover;
@@ -34,7 +38,7 @@ const ACTIONS: [&str; 12] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe", "switch"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const OWNERS: [(&str, &[&str]); 19] = [
+const ACTIONS_BY_OPTION: [(&str, &[&str]); 19] = [
     ("as", &["start"]),
     ("mirror-config", &["create", "alter", "switch"]),
     ("delete-config", &["alter"]),
@@ -88,17 +92,19 @@ fn complain(text: &str) {
 
 /// The action that the command line asks for. Fails if its other options do not fit that action.
 fn parse_action(parsed: &Parsed) -> Result<&'static str, Failure> {
-    let action = ACTIONS.into_iter().find(|action| parsed.has(action));
-    let action = action.ok_or_else(|| Failure::misread("name an action: see --help"))?;
+    let Some(action) = ACTIONS.into_iter().find(|action| parsed.has(action)) else {
+        return Err(Failure::misread("name an action: see --help"));
+    };
 
-    let misplaced =
-        OWNERS.iter().find(|(option, owners)| parsed.has(option) && !owners.contains(&action));
-    if let Some((option, owners)) = misplaced {
-        let owners = command::list(owners.iter().map(|owner| format!("--{owner}")));
-        return Err(Failure::misread(format!("--{option} is for {owners}")));
+    let misplaced = ACTIONS_BY_OPTION
+        .iter()
+        .find(|(option, actions)| parsed.has(option) && !actions.contains(&action));
+    if let Some((option, actions)) = misplaced {
+        let actions = command::list(actions.iter().map(|action| format!("--{action}")));
+        return Err(Failure::misread(format!("--{option} is for {actions}")));
     }
 
-    let needed: &[&str] = match action {
+    let required_options: &[&str] = match action {
         "unfence" if parsed.has("mirror") => {
             return Err(Failure::misread("--unfence is for the whole cluster"));
         }
@@ -108,16 +114,18 @@ fn parse_action(parsed: &Parsed) -> Result<&'static str, Failure> {
         "start" => &["mirror", "topics"],
         _ => &["mirror"],
     };
-    match needed.iter().find(|option| !parsed.has(option)) {
+    match required_options.iter().find(|option| !parsed.has(option)) {
         Some(option) => Err(Failure::misread(format!("--{action} needs --{option}"))),
         None => Ok(action),
     }
 }
 
-/// Runs the action that the command line asks for.
+/// Runs the action that the command line asks for, and returns the exit code.
 async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let action = parse_action(parsed)?;
     let name = parsed.value("mirror").unwrap_or_default();
+
+    // Most actions print their own result. Those that change the link itself yield a word for it.
     let done = match action {
         "list" | "describe" => return show(parsed, cluster).await,
         "start" => return start::start(parsed, cluster, name).await,
@@ -137,11 +145,13 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
             mirrors::alter(cluster, name, changes(parsed)?).await?;
             "altered"
         }
+        // Only "delete" is left.
         _ => {
             mirrors::delete(cluster, name).await?;
             "deleted"
         }
     };
+
     print(parsed, &json!({done: name}), &format!("{done} cluster mirror {name}\n"));
     Ok(0)
 }
@@ -215,8 +225,12 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
     }
 }
 
-/// A client for the source of a link. The brokers do not reveal the link's secrets, so the user's own are needed.
+/// Creates a client for the source cluster of a link. Its address is that of `--source-server`, of
+/// `--source-profile`, or of the link. The brokers do not reveal the link's secrets, so a source that
+/// is not PLAINTEXT needs the user's own credentials.
 pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
+    // Apart from `--start`, only a switch of clients and its check ask the source. An offer is a link
+    // at the source that merely opens connections for the destination.
     if !parsed.has("start") && (link.prefix().is_some() || link.is_offer()) {
         return Err(Failure::new(format!(
             "no client can move over '{}', which renames topics or only opens connections: `cluster-mirrors --describe` \
@@ -260,15 +274,10 @@ struct Choice {
 
 impl Choice {
     fn parse(parsed: &Parsed) -> Result<Self, Failure> {
-        let list = |option: &str| {
-            if !parsed.has(option) {
-                return Ok(None);
-            }
-            let list = IncludeList::new(&parsed.values(option).join(",")).map(Some);
-            list.map_err(|thrown| Failure::misread(format!("--{option}: {}", thrown.message)))
-        };
         let names = start::plain_names(&parsed.values("topics").join(","));
-        Ok(Self { names, include: list("topics")?, exclude: list("exclude")? })
+        let include = parse_patterns(parsed, "topics")?;
+        let exclude = parse_patterns(parsed, "exclude")?;
+        Ok(Self { names, include, exclude })
     }
 
     fn has(&self, topic: &str) -> Result<bool, Failure> {
@@ -278,6 +287,15 @@ impl Choice {
         let included = self.include.as_ref().map_or(Ok(true), |list| list.includes(topic))?;
         Ok(included && !self.exclude.as_ref().map_or(Ok(false), |list| list.includes(topic))?)
     }
+}
+
+/// Parses the topic patterns of `option`, if it is given.
+fn parse_patterns(parsed: &Parsed, option: &str) -> Result<Option<IncludeList>, Failure> {
+    if !parsed.has(option) {
+        return Ok(None);
+    }
+    let list = IncludeList::new(&parsed.values(option).join(",")).map(Some);
+    list.map_err(|thrown| Failure::misread(format!("--{option}: {}", thrown.message)))
 }
 
 /// The topics among `topics` that the command line selects.
@@ -297,7 +315,7 @@ async fn link_sync(cluster: &mut Cluster, link: &str) -> report::SyncReport {
     mirrors::copier_status(cluster, link).await.map_err(|error| error.to_string())
 }
 
-/// Prints the output of `--list` or `--describe`.
+/// Prints the links for `--list`, or for `--describe` each link with its sync and its partitions.
 async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let links = match parsed.value("mirror") {
         Some(name) => vec![link(cluster, name).await?],
@@ -320,6 +338,7 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         texts.push(report::text(link, &link_sync, &link_topics));
     }
 
+    // After a switch, a cluster redirects its clients. If it cannot be asked, this line is left out.
     let moved_to =
         questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().side.moved_to;
     let mut json = json!({"mirrors": json});
@@ -375,15 +394,18 @@ async fn change(
     Ok(if changed.len() == topics.len() { 0 } else { FAILED })
 }
 
+/// Whether a topic still needs its link: it is mirrored, or its source has yet to be fenced.
+fn is_live(described: &Described) -> bool {
+    described.mirror.phase != Phase::Stopped
+        || described.mirror.handover == Some(Handover::FenceDue)
+}
+
 /// A line for each mirrored topic that has failed or lags, and for each link in use whose sync fails. Empty if the
 /// cluster has no mirrors, or does not answer.
 pub(super) async fn problems(cluster: &mut Cluster) -> Vec<String> {
-    let end = tokio::time::Instant::now() + PROBLEMS_MAX;
+    let deadline = tokio::time::Instant::now() + PROBLEMS_MAX;
+    // One broker knows which topics are mirrored. Ask all for the details only if there are any.
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
-    let is_live = |described: &Described| {
-        described.mirror.phase != Phase::Stopped
-            || described.mirror.handover == Some(Handover::FenceDue)
-    };
     if !stored.iter().any(is_live) {
         return Vec::new();
     }
@@ -394,7 +416,7 @@ pub(super) async fn problems(cluster: &mut Cluster) -> Vec<String> {
     let links: BTreeSet<_> = live.map(|described| described.mirror.link.as_str()).collect();
     for link in links {
         let asking = Box::pin(mirrors::copier_status(cluster, link));
-        lines.extend(match tokio::time::timeout_at(end, asking).await {
+        lines.extend(match tokio::time::timeout_at(deadline, asking).await {
             Ok(Ok(status)) => report::sync_problem(link, &status),
             _ => Some(format!(
                 "the state of the sync of {link} is not known: see cluster-mirrors --describe"

@@ -1,4 +1,8 @@
 //! `cluster-mirrors --recover`: says which records the topics lose, and tries their failed partitions again.
+//!
+//! A *link*, called a cluster mirror in the output, has the settings for reaching a source cluster. A
+//! *mirror* is a read-only topic that is copied over it. The link's *sync* copies the rest at
+//! intervals, such as settings and the offsets of groups.
 
 use serde_json::json;
 
@@ -11,11 +15,14 @@ use vltava_protocol::mirrors::state::Described;
 use vltava_tools::argparse::Parsed;
 
 /// Prints what a recovery would truncate, and retries the failed partitions of the selected topics.
-/// Records are truncated only with `--truncate`.
+/// Records are truncated only with `--truncate`. With `--dry-run` the cluster only validates the
+/// request. Returns the exit code.
 pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let may_truncate = parsed.has("truncate");
     let is_dry = parsed.has("dry-run");
     let topics = live_topics(parsed, cluster).await?;
+
+    // A cut is the records of one partition that its source lacks, and that would be truncated.
     let (cuts, are_cuts_known) = preview_cuts(cluster, &topics).await;
     let truncates = may_truncate && !is_dry;
     if !parsed.has("json") {

@@ -1,4 +1,8 @@
 //! The output of `--list` and `--describe`, for people and for programs. Pure.
+//!
+//! A *link*, called a cluster mirror in the output, has the settings for reaching a source cluster. A
+//! *mirror* is a read-only topic that is copied over it. The link's *sync* copies the rest at
+//! intervals, such as settings and the offsets of groups.
 
 use std::collections::BTreeMap;
 
@@ -51,28 +55,28 @@ pub(crate) fn problem(status: &Status) -> Option<&str> {
 
 /// The numbers of a link's topics that are mirrored, and that are stopped.
 fn counts(link: &Link, topics: &[Described]) -> (usize, usize) {
-    let link_topics = || topics.iter().filter(|described| described.mirror.link == link.name);
+    let link_topics = topics.iter().filter(|described| described.mirror.link == link.name);
     let stopped =
-        link_topics().filter(|described| described.mirror.phase == Phase::Stopped).count();
-    (link_topics().count() - stopped, stopped)
+        link_topics.clone().filter(|described| described.mirror.phase == Phase::Stopped).count();
+    (link_topics.count() - stopped, stopped)
 }
 
 pub(super) fn list(links: &[Link], topics: &[Described]) -> String {
-    let row = |link: &Link| {
+    let mut rows = Vec::new();
+    for link in links {
         let (mirrored, stopped) = counts(link, topics);
         let source = link.get(BOOTSTRAP).unwrap_or_default().to_owned();
-        vec![link.name.clone(), mirrored.to_string(), stopped.to_string(), source]
-    };
-    let rows: Vec<_> = links.iter().map(row).collect();
+        rows.push(vec![link.name.clone(), mirrored.to_string(), stopped.to_string(), source]);
+    }
     columns(&["MIRROR", "MIRRORED-TOPICS", "STOPPED-TOPICS", "SOURCE"], &rows)
 }
 
 pub(super) fn list_json(links: &[Link], topics: &[Described]) -> Value {
-    let link_json = |link: &Link| {
+    let mirrors = links.iter().map(|link| {
         let (mirrored, stopped) = counts(link, topics);
         json!({"name": link.name, "source": link.get(BOOTSTRAP), "mirrored": mirrored, "stopped": stopped})
-    };
-    json!({"mirrors": links.iter().map(link_json).collect::<Vec<_>>()})
+    });
+    json!({"mirrors": mirrors.collect::<Vec<_>>()})
 }
 
 /// A link's settings; secrets have no value.
@@ -87,11 +91,11 @@ fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
 
 /// Formats the results of a link's latest sync runs, below a heading.
 pub(super) fn sync_text(link_sync: &SyncReport) -> String {
-    let lines = match link_sync {
+    let text = match link_sync {
         Ok(status) => status.to_string(),
         Err(why) => format!("unknown: {why}"),
     };
-    let lines: Vec<_> = lines.lines().map(|line| format!("  {line}\n")).collect();
+    let lines: Vec<_> = text.lines().map(|line| format!("  {line}\n")).collect();
     format!("sync\n{}", lines.concat())
 }
 
@@ -114,7 +118,8 @@ fn sync_json(link_sync: &SyncReport) -> Value {
     json!({"owner": status.owner, "parts": parts})
 }
 
-/// Formats a link and its mirrored topics as text.
+/// Formats a link for `--describe`: its settings, the state of its sync, a row for each partition of
+/// its `topics`, and where recently truncated records are kept.
 pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> String {
     let mut text = format!("cluster mirror {}\n", link.name);
     for (key, value) in settings(link) {
@@ -151,8 +156,8 @@ pub(super) fn text(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -
         "STATE",
         "NOTE",
     ];
-    let aside: String = topics.iter().copied().flat_map(aside_lines).collect();
-    format!("{text}\n{}{aside}", columns(&heads, &rows))
+    let truncations: String = topics.iter().copied().flat_map(aside_lines).collect();
+    format!("{text}\n{}{truncations}", columns(&heads, &rows))
 }
 
 /// The column NOTE of a partition: how it was stopped, or else what is wrong with it.
@@ -184,36 +189,39 @@ fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
     })
 }
 
+fn partition_json(mirror: &Mirror, status: &Status) -> Value {
+    json!({
+        "partition": status.partition,
+        "state": status.state(mirror.phase).name(),
+        "leader": status.leader,
+        "source_offset": status.source_end,
+        "destination_offset": status.end,
+        "lag": status.lag(),
+        "lag_ms": status.lag_ms,
+        "contact_at": status.contact_at,
+        "bytes": status.bytes,
+        "problem": problem(status),
+        "stopped_at": status.stored.stop.as_ref().map(|stop| stop.at.offset),
+        "aside": status.stored.aside.as_ref().map(|Aside { broker, path, until }| {
+            json!({"broker": broker, "path": path, "until": until})
+        }),
+    })
+}
+
+fn topic_json(Described { topic, mirror, partitions }: &Described) -> Value {
+    let partitions = partitions.iter().map(|status| partition_json(mirror, status));
+    json!({
+        "topic": topic,
+        "phase": mirror.phase.name(),
+        "in_order": mirror.is_in_order,
+        "handover": mirror.handover.map(Handover::name),
+        "partitions": partitions.collect::<Vec<_>>(),
+    })
+}
+
 /// A link with its topics, as JSON.
 pub(super) fn json(link: &Link, link_sync: &SyncReport, topics: &[&Described]) -> Value {
-    let topic = |Described { topic, mirror, partitions }: &Described| {
-        let partition = |status: &Status| {
-            json!({
-                "partition": status.partition,
-                "state": status.state(mirror.phase).name(),
-                "leader": status.leader,
-                "source_offset": status.source_end,
-                "destination_offset": status.end,
-                "lag": status.lag(),
-                "lag_ms": status.lag_ms,
-                "contact_at": status.contact_at,
-                "bytes": status.bytes,
-                "problem": problem(status),
-                "stopped_at": status.stored.stop.as_ref().map(|stop| stop.at.offset),
-                "aside": status.stored.aside.as_ref().map(|Aside { broker, path, until }| {
-                    json!({"broker": broker, "path": path, "until": until})
-                }),
-            })
-        };
-        json!({
-            "topic": topic,
-            "phase": mirror.phase.name(),
-            "in_order": mirror.is_in_order,
-            "handover": mirror.handover.map(Handover::name),
-            "partitions": partitions.iter().map(partition).collect::<Vec<_>>(),
-        })
-    };
-    let topics: Vec<_> = topics.iter().copied().map(topic).collect();
+    let topics: Vec<_> = topics.iter().copied().map(topic_json).collect();
     json!({"name": link.name, "settings": settings(link), "copier": sync_json(link_sync), "topics": topics})
 }
 

@@ -1,4 +1,8 @@
 //! `cluster-mirrors --start`: finds the topics, looks at what they would lose, and starts them.
+//!
+//! A *link*, called a cluster mirror in the output, has the settings for reaching a source cluster. A
+//! *mirror* is a read-only topic that is copied over it. The link's *sync* copies the rest at
+//! intervals, such as settings and the offsets of groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -23,13 +27,15 @@ pub(super) async fn start(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<i32, Failure> {
-    let factor = command::number(parsed, "replication-factor")?.map(i16::try_from).transpose();
-    let factor = factor.map_err(|_| Failure::misread("--replication-factor is too large"))?;
+    let factor = command::number(parsed, "replication-factor")?
+        .map(i16::try_from)
+        .transpose()
+        .map_err(|_| Failure::misread("--replication-factor is too large"))?;
     let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
     let link = super::link(cluster, name).await?;
-    let wanted = source_topics(parsed, cluster, &link).await?;
+    let source_names = source_topics(parsed, cluster, &link).await?;
     if let Some(topic) = parsed.value("as") {
-        return start_as(parsed, cluster, &wanted, topic, options).await;
+        return start_as(parsed, cluster, &source_names, topic, options).await;
     }
 
     // Find each topic's name in this cluster, and skip the topics that are mirrored already.
@@ -39,7 +45,7 @@ pub(super) async fn start(
             (described.mirror.name_at_source(&described.topic), &described.topic)
         }));
     let mirrored: BTreeSet<_> = running(&stored, name).map(|described| &described.topic).collect();
-    let (skipped, topics): (Vec<_>, Vec<_>) = wanted
+    let (skipped, topics): (Vec<_>, Vec<_>) = source_names
         .iter()
         .map(|topic| match local_names.get(topic.as_str()) {
             Some(&local_name) => local_name.clone(),
@@ -47,31 +53,15 @@ pub(super) async fn start(
         })
         .partition(|topic| mirrored.contains(topic));
 
-    // Ask what the topics that exist here would lose.
-    let listed = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
-    let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
-    let missing: BTreeSet<_> = listed
-        .filter(|topic| is_missing(topic.error_code))
-        .filter_map(|topic| topic.name)
-        .collect();
-    let existing: Vec<_> =
-        topics.iter().filter(|topic| !missing.contains(*topic)).cloned().collect();
-    let mut cuts = Vec::new();
-    for (topic, lost) in retry_while_link_is_unknown(cluster, async |cluster| {
-        many::preview(cluster, name, &existing).await
-    })
-    .await?
-    {
-        let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
-        cuts.extend(Cut::from_preview(&topic, lost));
-    }
-
+    let mut cuts = preview_cuts(cluster, name, &topics).await?;
     let is_allowed = cuts.is_empty() || options.truncate;
     let mut started = Vec::new();
     if is_allowed {
-        let starting =
-            async |cluster: &mut Cluster| Ok(many::start(cluster, name, &topics, options).await);
-        started = accepted(topics.clone(), &retry_while_link_is_unknown(cluster, starting).await?);
+        let starting = retry_while_link_is_unknown(cluster, async |cluster| {
+            Ok(many::start(cluster, name, &topics, options).await)
+        });
+        started = accepted(topics.clone(), &starting.await?);
+        // A topic that has not started loses nothing.
         cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
         await_leaders(cluster, name, &started).await;
     }
@@ -86,7 +76,34 @@ pub(super) async fn start(
     Ok(if started.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// Starts the one topic of the source in `wanted` under the name `topic`. It truncates nothing.
+/// Asks which records those of `topics` that exist in this cluster would lose if `link` mirrored them.
+async fn preview_cuts(
+    cluster: &mut Cluster,
+    link: &str,
+    topics: &[String],
+) -> Result<Vec<Cut>, Failure> {
+    let may_create = false;
+    let listed = cluster.metadata(Some(topics), may_create).await?.topics.into_iter();
+    let missing: BTreeSet<_> = listed
+        .filter(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code())
+        .filter_map(|topic| topic.name)
+        .collect();
+    let existing: Vec<_> =
+        topics.iter().filter(|topic| !missing.contains(*topic)).cloned().collect();
+
+    let previews = retry_while_link_is_unknown(cluster, async |cluster| {
+        many::preview(cluster, link, &existing).await
+    });
+    let mut cuts = Vec::new();
+    for (topic, lost) in previews.await? {
+        let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
+        cuts.extend(Cut::from_preview(&topic, lost));
+    }
+    Ok(cuts)
+}
+
+/// Runs `--start --as`: mirrors a topic of the source into a new local topic with the name `topic`.
+/// Fails unless `wanted`, the selected topics of the source, has exactly one. It truncates nothing.
 async fn start_as(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -98,6 +115,8 @@ async fn start_as(
         [source] if !options.truncate => source,
         _ => return Err(Failure::misread("--as is for one topic, and without --truncate")),
     };
+
+    // The local topic may exist only if an earlier run of this command has created it.
     let link = parsed.value("mirror").unwrap_or_default();
     let is_repeated = running(&mirrors::stored(cluster, Some(topic)).await?, link).next().is_some();
     if !is_repeated && vltava_client::admin::topics::find(cluster, topic).await.is_ok() {
@@ -123,11 +142,16 @@ fn running<'a>(topics: &'a [Described], link: &str) -> impl Iterator<Item = &'a 
 
 /// The topic names in a list, if it has no regular expression. A dot is taken literally.
 pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
-    let is_plain = |name: &str| {
-        !name.is_empty()
-            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
-    };
-    list.split(',').map(str::trim).map(|name| is_plain(name).then(|| name.to_owned())).collect()
+    let mut names = BTreeSet::new();
+    for name in list.split(',').map(str::trim) {
+        let is_plain =
+            name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        if name.is_empty() || !is_plain {
+            return None;
+        }
+        names.insert(name.to_owned());
+    }
+    Some(names)
 }
 
 /// Returns the source's names of the topics to start, sorted. A pattern is matched against the list
@@ -138,23 +162,25 @@ async fn source_topics(
     link: &Link,
 ) -> Result<Vec<String>, Failure> {
     let choice = Choice::parse(parsed)?;
-    let names_source = ["source-server", "source-config", "source-profile"]
+    let has_source_option = ["source-server", "source-config", "source-profile"]
         .iter()
         .any(|option| parsed.has(option));
     let names = match plain_names(&parsed.values("topics").join(",")) {
         Some(names) => names,
-        // Only the brokers have the link's login, and perhaps only they reach the source.
-        None if link.protocol() != "PLAINTEXT" && !names_source => {
+        // A pattern needs the list of topics. Ask through the brokers: only they have the link's
+        // login, and perhaps only they reach the source.
+        None if link.protocol() != "PLAINTEXT" && !has_source_option => {
             let answer =
                 mirrors::questions::ask(cluster, &TopicsQuestion(link.name.clone())).await?;
             answer.topics.into_iter().filter(|name| !is_private(name)).collect()
         }
         None => {
-            let listed = super::source(parsed, link)?.metadata(None, false).await;
-            let unlisted = |error: ClientError| {
-                Failure::new(format!("the source's topics cannot be listed from here: {error}"))
-            };
-            let names = listed.map_err(unlisted)?.topics.into_iter().filter_map(|topic| topic.name);
+            // Otherwise ask the source directly.
+            let metadata =
+                super::source(parsed, link)?.metadata(None, false).await.map_err(|error| {
+                    Failure::new(format!("the source's topics cannot be listed from here: {error}"))
+                })?;
+            let names = metadata.topics.into_iter().filter_map(|topic| topic.name);
             names.filter(|name| !is_private(name)).collect()
         }
     };
@@ -189,10 +215,10 @@ async fn await_leaders(cluster: &mut Cluster, link: &str, topics: &[String]) {
     let began = Instant::now();
     while began.elapsed() < SPREAD_MAX {
         let described = mirrors::describe(cluster, None).await.unwrap_or_default();
-        let is_led =
-            |topic: &&Described| topic.partitions.iter().all(|status| status.leader.is_some());
-        let led: BTreeSet<_> =
-            running(&described, link).filter(is_led).map(|topic| &topic.topic).collect();
+        let led: BTreeSet<_> = running(&described, link)
+            .filter(|topic| topic.partitions.iter().all(|status| status.leader.is_some()))
+            .map(|topic| &topic.topic)
+            .collect();
         if topics.iter().all(|topic| led.contains(topic)) {
             return;
         }

@@ -1,4 +1,8 @@
 //! `cluster-mirrors --stop`: requests the stops, waits until the topics accept writes, and reports any loss.
+//!
+//! A mirror is a read-only topic that is copied from a source cluster over a *link*. Stopping it makes
+//! it writable: either *gracefully*, after the source's last records, or at once, in a *failover*. To
+//! *fence* the source is to make it refuse writes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,7 +22,7 @@ const TIMEOUT_SECONDS: u64 = 120;
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// Stops the selected mirrors of the link `name`, waits until the topics accept writes, and prints
-/// what was lost. A graceful stop fails unless the source has confirmed that nothing was.
+/// what was lost. A graceful stop fails unless the source has confirmed that nothing was lost.
 pub(super) async fn stop(
     parsed: &Parsed,
     cluster: &mut Cluster,
@@ -31,6 +35,7 @@ pub(super) async fn stop(
         return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
     }
 
+    // `Stop` is graceful. The other two fail over at once, and `Detach` does not fence the source.
     let action = if !parsed.has("now") {
         Action::Stop
     } else if parsed.has("no-fence") {
@@ -38,6 +43,9 @@ pub(super) async fn stop(
     } else {
         Action::StopNow
     };
+
+    // Refuse a graceful stop if records have arrived without fields that the source hides (masks)
+    // from the link's user.
     let running = topics
         .iter()
         .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
@@ -49,32 +57,15 @@ pub(super) async fn stop(
         )));
     }
 
-    let asked = change_each(cluster, &topics, action).await;
-    let seen = follow(cluster, &asked.into_iter().collect(), Duration::from_secs(seconds)).await?;
-    let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);
+    let requested = change_each(cluster, &topics, action).await;
+    let states =
+        follow(cluster, &requested.into_iter().collect(), Duration::from_secs(seconds)).await?;
+    let (stopped, waiting): (Vec<_>, Vec<_>) = states.into_iter().partition(loss::is_writable);
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
     warn_of_denials(cluster, &stopped).await;
 
-    if !waiting.is_empty() && waiting.iter().all(has_failed) {
-        return Err(Failure::new(format!(
-            "these topics cannot stop gracefully:\n{}the stop continues after --recover; --resume cancels it, --stop \
-             --now keeps the records that are here",
-            loss::waits(&waiting)
-        )));
-    }
-    if !waiting.is_empty() {
-        let ways = match action {
-            Action::Stop => "; --resume cancels it, --stop --now gives up the rest",
-            _ => "",
-        };
-        // Show the sync status too: a graceful stop also waits for the link's final sync run.
-        let why =
-            loss::waits(&waiting) + &report::sync_text(&super::link_sync(cluster, name).await);
-        return Err(Failure::new(format!(
-            "not all topics are writable after {seconds} s:\n{why}the stop continues: run this command again to wait \
-             for it{ways}"
-        )));
-    }
+    check_all_stopped(cluster, name, action, &waiting, seconds).await?;
+
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
     if action == Action::Stop && !unconfirmed.is_empty() {
         return Err(Failure::new(format!(
@@ -85,26 +76,55 @@ pub(super) async fn stop(
     Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// Names the denials that keep producers from the stopped topics. The sync may have copied one that was meant to keep
-/// them from the source.
+/// Fails if topics of the link `name` are still `waiting` for their stop after so many `seconds`, and
+/// says what they wait for.
+async fn check_all_stopped(
+    cluster: &mut Cluster,
+    name: &str,
+    action: Action,
+    waiting: &[Described],
+    seconds: u64,
+) -> Result<(), Failure> {
+    if !waiting.is_empty() && waiting.iter().all(has_failed) {
+        return Err(Failure::new(format!(
+            "these topics cannot stop gracefully:\n{}the stop continues after --recover; --resume cancels it, --stop \
+             --now keeps the records that are here",
+            loss::waits(waiting)
+        )));
+    }
+    if !waiting.is_empty() {
+        let ways = match action {
+            Action::Stop => "; --resume cancels it, --stop --now gives up the rest",
+            _ => "",
+        };
+        // Show the sync status too: a graceful stop also waits for the link's final sync run.
+        let why = loss::waits(waiting) + &report::sync_text(&super::link_sync(cluster, name).await);
+        return Err(Failure::new(format!(
+            "not all topics are writable after {seconds} s:\n{why}the stop continues: run this command again to wait \
+             for it{ways}"
+        )));
+    }
+    Ok(())
+}
+
+/// Warns of each ACL that denies writes to one of the `stopped` topics. The link may have copied it
+/// from the source, where it was meant to keep producers away. Says nothing if ACLs cannot be read.
 async fn warn_of_denials(cluster: &mut Cluster, stopped: &[Described]) {
     for acl in acls::all(cluster).await.ok().flatten().unwrap_or_default() {
         let [kind, pattern, operation, effect] =
             spelled(acl.codes()).map(Option::unwrap_or_default);
         let name = acl.resource_name.as_str();
-        let covers = |described: &&Described| {
+        let denies_writes =
+            kind == "Topic" && effect == "Deny" && matches!(operation, "Write" | "All");
+        let covered = stopped.iter().find(|described| {
             if pattern == "Prefixed" {
                 described.topic.starts_with(name)
             } else {
                 name == "*" || described.topic == name
             }
-        };
+        });
 
-        if kind == "Topic"
-            && effect == "Deny"
-            && matches!(operation, "Write" | "All")
-            && let Some(described) = stopped.iter().find(covers)
-        {
+        if denies_writes && let Some(described) = covered {
             let user = &acl.principal;
             let topic = &described.topic;
             complain(&format!(
@@ -130,22 +150,23 @@ async fn follow(
     let began = Instant::now();
     let mut last_report = Instant::now();
     loop {
-        // One broker knows all mirror phases, so all brokers are asked only when there is something to print.
+        // One broker knows the phases of all mirrors. Describing the partitions takes a request to each
+        // broker, so do that only when the wait may be over, or a report is due.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
         let mut asked = stored.iter().filter(|described| topics.contains(&described.topic));
         let may_end = asked
             .all(|described| described.mirror.phase == Phase::Stopped || has_failed(described));
         let is_late = began.elapsed() >= timeout;
         let is_report_due = last_report.elapsed() >= TELL_EVERY;
+
         if may_end || is_late || is_report_due {
             match mirrors::describe(cluster, None).await {
                 Ok(mut seen) => {
                     seen.retain(|described| topics.contains(&described.topic));
-                    if is_late
-                        || seen
-                            .iter()
-                            .all(|described| loss::is_writable(described) || has_failed(described))
-                    {
+                    let are_all_done = seen
+                        .iter()
+                        .all(|described| loss::is_writable(described) || has_failed(described));
+                    if is_late || are_all_done {
                         return Ok(seen);
                     }
                     if is_report_due && !loss::waits(&seen).is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_planner::layout::{Broker, Layout};
+use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
 /// A node of the cluster.
@@ -17,18 +17,17 @@ pub(crate) struct Member {
     pub(crate) votes: bool,
 }
 
-/// All nodes of a cluster. `controllers` has the host and the address of each controller.
+/// Lists all nodes of a cluster: the brokers, the nodes that are only controllers, and the brokers that
+/// only replicas refer to. `controllers` has the host and the address of each controller.
 pub(super) fn members(
     layout: &Layout,
     controllers: &BTreeMap<NodeId, (String, String)>,
 ) -> Vec<Member> {
-    let broker = |(id, broker): (&NodeId, &Broker)| Member {
-        id: *id,
-        host: broker.host.clone(),
-        controller: None,
-        votes: layout.voters.contains_key(id),
-    };
-    let mut members: Vec<_> = layout.brokers.iter().map(broker).collect();
+    let mut members = Vec::new();
+    for (id, broker) in &layout.brokers {
+        let votes = layout.voters.contains_key(id);
+        members.push(Member { id: *id, host: broker.host.clone(), controller: None, votes });
+    }
 
     let only_controllers = layout.voters.keys().filter(|id| !layout.brokers.contains_key(id));
     members.extend(only_controllers.map(|id| {
@@ -38,14 +37,13 @@ pub(super) fn members(
 
     // Kafka 3.9 names no fenced broker: only its replicas show that it exists.
     let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
-    let is_unnamed = |id: &&NodeId| members.iter().all(|member| member.id != **id);
-    let unnamed: BTreeSet<_> = replicas.filter(is_unnamed).copied().collect();
-    members.extend(unnamed.into_iter().map(|id| Member {
-        id,
-        host: String::new(),
-        controller: None,
-        votes: false,
-    }));
+    let mut unnamed: BTreeSet<_> = replicas.copied().collect();
+    for member in &members {
+        unnamed.remove(&member.id);
+    }
+    for id in unnamed {
+        members.push(Member { id, host: String::new(), controller: None, votes: false });
+    }
     members
 }
 
@@ -60,9 +58,10 @@ pub(crate) fn next(left: &[Member], active: Option<NodeId>) -> Option<usize> {
 /// The shell command for a node. Hosts come from the cluster, so anything but a plain name is refused: it could inject
 /// a command.
 pub(crate) fn command(template: &str, member: &Member) -> Result<String, String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_:".contains(c);
     let Member { id, host, .. } = member;
-    let is_host = !host.is_empty() && !host.starts_with('-') && host.chars().all(is_plain);
+    let is_plain =
+        host.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-_:".contains(letter));
+    let is_host = !host.is_empty() && !host.starts_with('-') && is_plain;
     if template.contains("{host}") && !is_host {
         return Err(format!("the host of node {id}, {host:?}, is not a plain name: use {{id}}"));
     }

@@ -128,7 +128,8 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Waits until the node is back and the cluster is healthy. Fails if another broker goes down meanwhile.
+    /// Waits until node `id` is back from its restart, and the cluster is healthy. Fails at the deadline
+    /// `end`, or if another broker goes down meanwhile.
     pub(crate) async fn await_back(&mut self, id: NodeId, end: Instant) -> Result<(), String> {
         let began = Instant::now();
         let mut checks_with_other_down = 0;
@@ -142,6 +143,7 @@ impl Watcher<'_> {
                 Err(error) => (None, error.to_string()),
             };
 
+            // One check may show a stale view, so abort only after several in a row.
             checks_with_other_down =
                 if other_down.is_some() { checks_with_other_down + 1 } else { 0 };
             if let Some(other) = other_down

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Outcome, Run, kind, optional, plain, read, version};
+use super::{LATEST, Outcome, Run, kind, optional, plain, read, version};
 use crate::command::{self, FAILED, Failure};
 use vltava_schemas::Format;
 use vltava_schemas::catalog::{Source as _, diff, escaped};
@@ -32,14 +32,19 @@ fn reference(text: &str) -> Result<Value, Failure> {
         .ok_or_else(|| {
             Failure::misread(format!("--reference needs NAME=SUBJECT:VERSION, not '{text}'"))
         })?;
-    let numbered =
-        rest.rsplit_once(':').and_then(|(subject, number)| Some((subject, version(number).ok()?)));
-    let (subject, number) = numbered.unwrap_or((rest, -1));
+    let (subject, number) = if let Some((subject, number)) = rest.rsplit_once(':')
+        && let Ok(number) = version(number)
+    {
+        (subject, number)
+    } else {
+        (rest, LATEST)
+    };
     Ok(json!({"name": name, "subject": subject, "version": number}))
 }
 
 impl Run<'_> {
-    /// The schema in a file, with its type and references, as the registry's interface describes one.
+    /// Reads the schema in `file`, and returns it with its type and references as the body of a request
+    /// to the registry. The type comes from `--type`, the file's extension, or the versions of `subject`.
     pub(super) async fn draft(&self, subject: &str, file: &str) -> Result<Value, Failure> {
         let references = self
             .parsed
@@ -50,12 +55,12 @@ impl Run<'_> {
         let text = read(file)?;
 
         let ending = file.rsplit('.').next().unwrap_or_default().to_lowercase();
-        let name = match (self.parsed.value("type"), &*ending) {
-            (Some(name), _) => name.to_uppercase(),
+        let type_name = match (self.parsed.value("type"), &*ending) {
+            (Some(type_name), _) => type_name.to_uppercase(),
             (None, "avsc") => "AVRO".to_owned(),
             (None, "proto") => "PROTOBUF".to_owned(),
             // The extension `.json` may be Avro or JSON Schema, so use the format of the subject's latest version.
-            (None, _) => match optional(self.catalog.version(subject, -1).await)? {
+            (None, _) => match optional(self.catalog.version(subject, LATEST).await)? {
                 Some(latest) => kind(&latest).to_owned(),
                 None if text.contains("\"$schema\"") => "JSON".to_owned(),
                 None => {
@@ -65,7 +70,7 @@ impl Run<'_> {
                 }
             },
         };
-        let format = Format::from_name(&name)
+        let format = Format::from_name(&type_name)
             .ok_or_else(|| Failure::misread("--type is avro, protobuf or json"))?;
         Ok(json!({"schema": text, "schemaType": format.name(), "references": references}))
     }
@@ -99,20 +104,20 @@ impl Run<'_> {
         let source = &self.catalog.source;
         let path = format!("/subjects/{}", escaped(subject));
         let normalize = self.parsed.has("normalize");
+        // Unless told otherwise, Vltava's registry refuses a schema that would harm a topic's masks,
+        // which hide fields from some readers.
         let accept_masks =
             if self.parsed.has("accept-mask-changes") { "&acceptMaskChanges=true" } else { "" };
-        let registered = match source
-            .call(
-                "POST",
-                &format!("{path}/versions?normalize={normalize}{accept_masks}"),
-                Some(&draft),
-            )
-            .await
-        {
+        let target = format!("{path}/versions?normalize={normalize}{accept_masks}");
+
+        let registered = match source.call("POST", &target, Some(&draft)).await {
+            // 409 means incompatible. The compatibility check gives the reasons in a more readable
+            // form. If it finds none or fails, report the refusal itself.
             Err(refusal) if refusal.status == 409 => {
-                // The compatibility check gives the same reasons in a more readable form.
-                let checked = self.check_draft(subject, &draft).await.ok();
-                return checked.filter(|outcome| outcome.code != 0).ok_or_else(|| refusal.into());
+                return match self.check_draft(subject, &draft).await {
+                    Ok(outcome) if outcome.code != 0 => Ok(outcome),
+                    _ => Err(refusal.into()),
+                };
             }
             registered => registered?,
         };
@@ -130,7 +135,8 @@ impl Run<'_> {
         Ok(Outcome::new(json!({"subject": subject, "version": number, "id": id}), text))
     }
 
-    /// Deletes the version `number` of a subject, or all its versions.
+    /// Deletes the version `number` of a subject, or all its versions if that is `None`. The deletion is
+    /// soft unless `--permanent` is given.
     pub(super) async fn delete(
         &self,
         subject: &str,
@@ -139,13 +145,14 @@ impl Run<'_> {
         let mut target = format!("/subjects/{}", escaped(subject));
         if let Some(number) = number {
             let number = match version(number)? {
-                -1 => self.catalog.version(subject, -1).await?["version"].to_string(),
+                LATEST => self.catalog.version(subject, LATEST).await?["version"].to_string(),
                 number => number.to_string(),
             };
             target.push_str(&format!("/versions/{number}"));
         }
 
         let permanent = self.parsed.has("permanent");
+        // The registry answers with a list for a subject, and with one number for a version.
         let numbers = match self
             .catalog
             .source
@@ -165,18 +172,18 @@ impl Run<'_> {
         ))
     }
 
-    /// Sets or removes a setting if the options ask for that, and reports the value that then applies
-    /// to `subject`, or to the whole registry.
+    /// Runs `level` or `mode`: applies `--set` or `--unset`, if given, and reports the value that then
+    /// applies to `subject`, or to the whole registry if that is `None`.
     pub(super) async fn setting(
         &self,
         setting: &Setting,
         subject: Option<&str>,
     ) -> Result<Outcome, Failure> {
-        let path = format!(
-            "{}{}",
-            setting.path,
-            subject.map(|name| format!("/{}", escaped(name))).unwrap_or_default()
-        );
+        let path = match subject {
+            Some(name) => format!("{}/{}", setting.path, escaped(name)),
+            None => setting.path.to_owned(),
+        };
+
         let source = &self.catalog.source;
         if let Some(value) = self.parsed.value("set") {
             let target =

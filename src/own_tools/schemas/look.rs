@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Outcome, Run, kind, optional, plain, version};
+use super::{LATEST, Outcome, Run, kind, optional, plain, version};
 use crate::command::{FAILED, Failure};
 use vltava_schemas::catalog::diff::{self, Change};
 use vltava_schemas::catalog::escaped;
@@ -19,15 +19,18 @@ impl Run<'_> {
         let latest = self
             .get_all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
             .await?;
-        let summary = |entry: &Value| json!({"subject": entry["subject"], "schemaType": kind(entry), "version": entry["version"], "id": entry["id"]});
-        let summaries: Vec<_> = latest.iter().map(summary).collect();
-        let row = |entry: &Value| {
-            ["subject", "schemaType", "version", "id"].map(|name| plain(&entry[name])).to_vec()
-        };
-        let text = table(
-            &["SUBJECT", "TYPE", "VERSION", "ID"],
-            &summaries.iter().map(row).collect::<Vec<_>>(),
-        );
+        let mut summaries = Vec::new();
+        let mut rows = Vec::new();
+        for entry in &latest {
+            let summary = json!({"subject": entry["subject"], "schemaType": kind(entry), "version": entry["version"], "id": entry["id"]});
+            rows.push(
+                ["subject", "schemaType", "version", "id"]
+                    .map(|name| plain(&summary[name]))
+                    .to_vec(),
+            );
+            summaries.push(summary);
+        }
+        let text = table(&["SUBJECT", "TYPE", "VERSION", "ID"], &rows);
         Ok(Outcome::new(summaries.into(), text))
     }
 
@@ -36,7 +39,8 @@ impl Run<'_> {
         subject: &str,
         number: Option<&str>,
     ) -> Result<Outcome, Failure> {
-        Ok(shown(self.catalog.version(subject, number.map_or(Ok(-1), version)?).await?))
+        let number = number.map_or(Ok(LATEST), version)?;
+        Ok(shown(self.catalog.version(subject, number).await?))
     }
 
     pub(super) async fn show_id(&self) -> Result<Outcome, Failure> {
@@ -46,37 +50,20 @@ impl Run<'_> {
         } else {
             None
         };
-        let id = text
-            .parse()
-            .ok()
-            .map(SchemaId::Id)
-            .or(guid.map(|guid| SchemaId::Guid(guid.to_be_bytes())));
-        let id =
-            id.ok_or_else(|| Failure::misread(format!("'{text}' is not the id of a schema")))?;
+        let id = match (text.parse(), guid) {
+            (Ok(number), _) => SchemaId::Id(number),
+            (_, Some(guid)) => SchemaId::Guid(guid.to_be_bytes()),
+            _ => return Err(Failure::misread(format!("'{text}' is not the id of a schema"))),
+        };
         Ok(shown(self.catalog.described(id, "").await?))
     }
 
-    /// Lists the fields that each version of a topic's schemas masks. The exit code is 1 if the
-    /// registry reports problems.
+    /// Lists the fields that each version of a topic's schemas masks, which means that brokers hide them
+    /// from readers without a permission. The exit code is 1 if the registry reports problems.
     pub(super) async fn masks(&self, topic: &str) -> Result<Outcome, Failure> {
         let json = self.get(&format!("/masks/{}", escaped(topic))).await?;
-        let texts = |list: &Value| Vec::from_iter(list.as_array().into_iter().flatten().map(plain));
-        let row = |entry: &Value| {
-            let mut fields = texts(&entry["fields"]);
-            fields.extend(
-                texts(&entry["ambiguous"]).iter().map(|name| format!("{name} (ambiguous)")),
-            );
-            fields.extend(
-                texts(&entry["emptied"])
-                    .iter()
-                    .map(|name| format!("{name} (undescribed, so emptied)")),
-            );
-            let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
-            let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&entry[name]));
-            cells.into_iter().chain([fields]).collect()
-        };
-        let rows: Vec<Vec<_>> =
-            json["versions"].as_array().into_iter().flatten().map(row).collect();
+        let rows: Vec<_> =
+            json["versions"].as_array().into_iter().flatten().map(mask_row).collect();
 
         let mut text = if texts(&json["tags"]).is_empty() {
             format!("{topic} has no masked.tags: every reader sees all its fields.\n")
@@ -100,7 +87,9 @@ impl Run<'_> {
     pub(super) async fn history(&self, subject: &str) -> Result<Outcome, Failure> {
         let mut versions = Vec::<Value>::new();
         let mut rows = Vec::new();
-        for number in self.numbers(subject, true).await? {
+        let with_deleted = true;
+        for number in self.numbers(subject, with_deleted).await? {
+            // This plain request does not find a deleted version, whereas the catalog does.
             let live = optional(
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
             )?;
@@ -109,11 +98,7 @@ impl Run<'_> {
             let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
 
-            let lines = versions.last().map(|before| diff::between(before, &described));
-            let lines = lines.map(|lines| {
-                let count = |kind| lines.iter().filter(|(change, _)| *change == kind).count();
-                format!("+{} -{}", count(Change::Added), count(Change::Removed))
-            });
+            let lines = versions.last().map(|before| changed_lines(before, &described));
             let state = if is_deleted { "deleted" } else { "live" }.to_owned();
             let id = plain(&described["id"]);
             let kind = kind(&described).to_owned();
@@ -137,21 +122,21 @@ impl Run<'_> {
         let old = old.map(version).transpose()?;
         let new = new.map(version).transpose()?;
         let name = |described: &Value| format!("{subject}, version {}", described["version"]);
+
+        // The old side is a version number, and the new side a schema with its name for the heading.
         let (old, new, new_name) = match (self.parsed.value("file"), old) {
             (Some(_), _) if new.is_some() => {
                 return Err(Failure::misread("--file replaces NEW: give only one of them"));
             }
             (Some(file), _) => {
-                (old.unwrap_or(-1), self.draft(subject, file).await?, file.to_owned())
+                (old.unwrap_or(LATEST), self.draft(subject, file).await?, file.to_owned())
             }
             (None, _) => {
-                let new = self.catalog.version(subject, new.unwrap_or(-1)).await?;
+                let new = self.catalog.version(subject, new.unwrap_or(LATEST)).await?;
                 let old = match old {
-                    Some(old) => Some(old),
-                    None => self.numbers(subject, false).await?.into_iter().rev().nth(1),
+                    Some(old) => old,
+                    None => self.second_latest(subject).await?,
                 };
-                let old =
-                    old.ok_or_else(|| Failure::new(format!("{subject} has only one version")))?;
                 let new_name = name(&new);
                 (old, new, new_name)
             }
@@ -168,6 +153,41 @@ impl Run<'_> {
             text,
         ))
     }
+
+    /// The number of the live version before the latest one.
+    async fn second_latest(&self, subject: &str) -> Result<i64, Failure> {
+        let with_deleted = false;
+        let number = self.numbers(subject, with_deleted).await?.into_iter().rev().nth(1);
+        number.ok_or_else(|| Failure::new(format!("{subject} has only one version")))
+    }
+}
+
+/// The elements of a JSON array as texts. Anything else gives none.
+fn texts(list: &Value) -> Vec<String> {
+    list.as_array().into_iter().flatten().map(plain).collect()
+}
+
+/// The table row for the fields that one tag masks in one version of a schema.
+fn mask_row(entry: &Value) -> Vec<String> {
+    let mut fields = texts(&entry["fields"]);
+    for name in texts(&entry["ambiguous"]) {
+        fields.push(format!("{name} (ambiguous)"));
+    }
+    for name in texts(&entry["emptied"]) {
+        fields.push(format!("{name} (undescribed, so emptied)"));
+    }
+
+    let fields = if fields.is_empty() { "-".to_owned() } else { fields.join(", ") };
+    let cells = ["part", "subject", "version", "id", "tag"].map(|name| plain(&entry[name]));
+    cells.into_iter().chain([fields]).collect()
+}
+
+/// Counts the lines that a version adds to and removes from the one `before` it, as `+2 -1`.
+fn changed_lines(before: &Value, after: &Value) -> String {
+    let lines = diff::between(before, after);
+    let added = lines.iter().filter(|(change, _)| *change == Change::Added).count();
+    let removed = lines.iter().filter(|(change, _)| *change == Change::Removed).count();
+    format!("+{added} -{removed}")
 }
 
 fn shown(described: Value) -> Outcome {

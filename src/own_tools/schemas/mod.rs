@@ -16,7 +16,7 @@ use vltava_tools::help::commands::schemas::SCHEMAS as TOOL;
 use vltava_tools::{guesses, profiles, say, tool, user_file};
 
 /// The options that only some commands have, with those commands.
-const OWNERS: [(&str, &[&str]); 11] = [
+const COMMANDS_BY_OPTION: [(&str, &[&str]); 11] = [
     ("deleted", &["list"]),
     ("id", &["show"]),
     ("file", &["diff"]),
@@ -31,6 +31,8 @@ const OWNERS: [(&str, &[&str]); 11] = [
 ];
 /// How many entries of a list are asked for at once.
 const PAGE: usize = 250;
+/// The version number that stands for the latest version.
+const LATEST: i64 = -1;
 
 /// The result of a `vltava schemas` command, as JSON and as text.
 struct Outcome {
@@ -78,8 +80,9 @@ async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
         })?,
         None => tool::Properties::new(),
     };
-    properties
-        .extend(parsed.value("registry").map(|url| (registry::URL.to_owned(), url.to_owned())));
+    if let Some(url) = parsed.value("registry") {
+        properties.push((registry::URL.to_owned(), url.to_owned()));
+    }
 
     let in_file = tool::property(&properties, profiles::BROKERS).map(str::to_owned);
     let brokers = in_file.or_else(|| profiles::variable(profiles::BROKERS_VARIABLE));
@@ -89,6 +92,7 @@ async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
         let mut client = properties.clone();
         client.push((profiles::BROKERS.to_owned(), guesses::with_ports(&brokers)));
         let local = registry_choice::on_this_machine(&client, &properties).await?;
+        // The user's own properties come last, and so override those that were found.
         properties = [local, properties].concat();
     }
     registry::catalog(&properties).map_err(|thrown| Failure::misread(thrown.message))
@@ -110,8 +114,11 @@ fn read(path: &str) -> Result<String, Failure> {
 
 /// The number of a version; −1 is the latest.
 fn version(text: &str) -> Result<i64, Failure> {
-    let number =
-        if text == "latest" { Some(-1) } else { text.parse().ok().filter(|number| *number > 0) };
+    let number = if text == "latest" {
+        Some(LATEST)
+    } else {
+        text.parse().ok().filter(|number| *number > 0)
+    };
     number.ok_or_else(|| {
         Failure::misread(format!("'{text}' is not a version: use a number, or latest"))
     })
@@ -140,33 +147,37 @@ impl Run<'_> {
     async fn command(&self) -> Result<Outcome, Failure> {
         let words: Vec<&str> = self.parsed.arguments.iter().map(String::as_str).collect();
         let name = words.first().copied().unwrap_or_default();
-        if let Some((option, owners)) = OWNERS
+        if let Some((option, commands)) = COMMANDS_BY_OPTION
             .iter()
-            .find(|(option, owners)| self.parsed.has(option) && !owners.contains(&name))
+            .find(|(option, commands)| self.parsed.has(option) && !commands.contains(&name))
         {
-            return Err(Failure::misread(format!("--{option} is for {}", command::list(*owners))));
+            return Err(Failure::misread(format!(
+                "--{option} is for {}",
+                command::list(*commands)
+            )));
         }
         // A script's unset variable must not turn a change of one subject into one of the whole registry.
         if name != "list" && words.contains(&"") {
             return Err(Failure::misread("an argument is empty"));
         }
 
-        let word = |index: usize| words.get(index).copied();
+        // The optional arguments after the sub-command.
+        let [first, second, third] = [1, 2, 3].map(|index| words.get(index).copied());
         match words[..] {
-            ["list"] | ["list", _] => self.list(word(1)).await,
+            ["list"] | ["list", _] => self.list(first).await,
             ["show"] if self.parsed.has("id") => self.show_id().await,
             ["show", subject] | ["show", subject, _] if !self.parsed.has("id") => {
-                self.show(subject, word(2)).await
+                self.show(subject, second).await
             }
             ["masks", topic] => self.masks(topic).await,
             ["history", subject] => self.history(subject).await,
-            ["diff", subject, ..] if words.len() <= 4 => self.diff(subject, word(2), word(3)).await,
+            ["diff", subject, ..] if words.len() <= 4 => self.diff(subject, second, third).await,
             ["check", subject, file] => self.check(subject, file).await,
             ["register", subject, file] => self.register(subject, file).await,
-            ["delete", subject] | ["delete", subject, _] => self.delete(subject, word(2)).await,
-            ["level"] | ["level", _] => self.setting(&change::LEVEL, word(1)).await,
-            ["mode"] | ["mode", _] => self.setting(&change::MODE, word(1)).await,
-            ["export"] | ["export", _] => self.export(word(1)).await,
+            ["delete", subject] | ["delete", subject, _] => self.delete(subject, second).await,
+            ["level"] | ["level", _] => self.setting(&change::LEVEL, first).await,
+            ["mode"] | ["mode", _] => self.setting(&change::MODE, first).await,
+            ["export"] | ["export", _] => self.export(first).await,
             ["import", file] => self.import(file).await,
             _ => Err(Failure::misread("unknown command: see --help")),
         }

@@ -93,12 +93,21 @@ fn for_request(config: &Value) -> Value {
     Value::Object(fields.collect())
 }
 
+/// Escapes the control characters that JSON allows as they are, so that `say` does not replace them.
+fn escape_control(letter: char) -> String {
+    match letter {
+        '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
+        _ => letter.to_string(),
+    }
+}
+
 fn with_context(name: &str, refusal: Refusal) -> Refusal {
     Refusal { message: format!("{name}: {refusal}"), ..refusal }
 }
 
 impl Run<'_> {
-    /// All versions of all contexts, and the aliases of their subjects.
+    /// Reads all versions of all subjects, including the soft-deleted ones, and the names that are
+    /// aliases of subjects. The prefix `:*:` in the requests selects all contexts.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
         // List all versions before the live ones, so that one registered in between is not taken for deleted.
         let listed = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
@@ -136,20 +145,27 @@ impl Run<'_> {
 
     /// Exports all versions, settings and modes to `file`, or to standard output.
     pub(super) async fn export(&self, file: Option<&str>) -> Result<Outcome, Failure> {
+        // Collect each name that may have a setting or a mode: aliases, subjects and contexts.
         let (versions, mut names) = self.versions().await?;
         names.extend(versions.iter().map(|version| version.subject.clone()));
         let contexts = optional(self.get("/contexts").await)?.unwrap_or_default();
-        let contexts = contexts.as_array().into_iter().flatten().map(plain);
-        names.extend(
-            contexts.filter(|context| context != ".").map(|context| format!(":{context}:")),
-        );
+        for context in contexts.as_array().into_iter().flatten().map(plain) {
+            // "." is the default context.
+            if context != "." {
+                names.insert(format!(":{context}:"));
+            }
+        }
 
         let mut configs = BTreeMap::new();
         let mut modes = BTreeMap::new();
         for name in names {
-            let config = optional(self.get(&format!("/config/{}", escaped(&name))).await)?;
-            configs.extend(config.map(|config| (name.clone(), config)));
-            modes.extend(self.own_mode(&name).await?.map(|mode| (name, mode)));
+            if let Some(config) = optional(self.get(&format!("/config/{}", escaped(&name))).await)?
+            {
+                configs.insert(name.clone(), config);
+            }
+            if let Some(mode) = self.own_mode(&name).await? {
+                modes.insert(name, mode);
+            }
         }
 
         let count = versions.len();
@@ -160,12 +176,7 @@ impl Run<'_> {
             modes,
             versions
         });
-        // Escape these control characters, which JSON allows, so that `say` does not replace them.
-        let escape = |letter: char| match letter {
-            '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
-            _ => letter.to_string(),
-        };
-        let text: String = format!("{export:#}\n").chars().map(escape).collect();
+        let text: String = format!("{export:#}\n").chars().map(escape_control).collect();
         let Some(file) = file.filter(|file| *file != "-") else {
             return Ok(Outcome::new(export, text));
         };
@@ -192,15 +203,11 @@ impl Run<'_> {
             return Err(Failure::new(format!("{file} is from a later release")));
         }
 
-        let existing: BTreeMap<_, _> = self
-            .versions()
-            .await?
-            .0
-            .into_iter()
-            .map(|version| (version.key(), version))
-            .collect_map();
-        let mut missing = in_order(&export.versions);
-        for exported in &missing {
+        let (present, _) = self.versions().await?;
+        let existing: BTreeMap<_, _> =
+            present.into_iter().map(|version| (version.key(), version)).collect_map();
+        let ordered = in_order(&export.versions);
+        for exported in &ordered {
             if let Some(other) =
                 existing.get(&exported.key()).filter(|other| other.id != exported.id)
             {
@@ -212,8 +219,9 @@ impl Run<'_> {
             }
         }
 
-        // Delete in reverse order, so that a version goes before those that it refers to.
-        let to_delete: Vec<_> = missing
+        // Versions that are soft-deleted in the export are deleted after their import. That goes in
+        // reverse order, so that a version goes before those that it refers to.
+        let to_delete: Vec<_> = ordered
             .iter()
             .rev()
             .filter(|exported| {
@@ -223,6 +231,7 @@ impl Run<'_> {
             .copied()
             .collect();
         // If the same id has a different text, let the registry decide whether it is the same schema.
+        let mut missing = ordered;
         missing.retain(|exported| {
             existing.get(&exported.key()).is_none_or(|other| other.content != exported.content)
         });
@@ -230,9 +239,11 @@ impl Run<'_> {
         if existing.is_empty() {
             self.configure("/config", &export.config).await?;
         }
-        let mut modes = BTreeMap::new();
-        let added = self.add_versions(&missing, &to_delete, &mut modes).await;
-        let restored = self.restore_modes(&export, modes, added.is_ok()).await;
+
+        // The subjects get their modes back even if the import fails.
+        let mut former_modes = BTreeMap::new();
+        let added = self.add_versions(&missing, &to_delete, &mut former_modes).await;
+        let restored = self.restore_modes(&export, former_modes, added.is_ok()).await;
         added.and(restored)?;
 
         let new = missing.len();
@@ -271,6 +282,7 @@ impl Run<'_> {
         let source = &self.catalog.source;
         for Version { subject, version, id, content, .. } in missing {
             let name = escaped(subject);
+            // Only the mode IMPORT lets a request choose the id and the version.
             if !modes.contains_key(subject.as_str()) {
                 let former = self.own_mode(subject).await?;
                 let importing =
@@ -293,15 +305,16 @@ impl Run<'_> {
             let deleted = source
                 .call("DELETE", &format!("/subjects/{}/versions/{version}", escaped(subject)), None)
                 .await;
+            // A version that is not found is deleted already.
             optional(deleted).map_err(|refusal| with_context(subject, refusal))?;
         }
         Ok(())
     }
 
-    /// Gives the subjects in `modes` their former modes back.
+    /// Gives the subjects in `modes` their former modes back, where `None` is the inherited mode.
     ///
-    /// If all versions were imported, it also ends the mode IMPORT where an interrupted run has left
-    /// it on, and applies the exported settings and modes.
+    /// If all versions were imported (`is_complete`), it also ends the mode IMPORT where an interrupted
+    /// run has left it on, and applies the exported settings and modes.
     async fn restore_modes<'a>(
         &self,
         export: &'a Export,
@@ -322,6 +335,7 @@ impl Run<'_> {
 
         for (subject, former) in modes {
             let path = format!("/mode/{}", escaped(subject));
+            // A former mode IMPORT is taken to be left from an interrupted run.
             match former.filter(|mode| mode != "IMPORT") {
                 Some(mode) => self.put(&path, &json!({"mode": mode})).await?,
                 None => {
@@ -342,6 +356,8 @@ impl Run<'_> {
                     .map_err(|refusal| with_context(name, refusal))?;
             }
         }
+
+        // The modes come last, because they may forbid further changes.
         for (name, mode) in &export.modes {
             let set = self
                 .put(&format!("/mode/{}?force=true", escaped(name)), &json!({"mode": mode}))

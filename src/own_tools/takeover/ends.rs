@@ -90,25 +90,33 @@ impl Ends {
         }
     }
 
-    /// Describes the offsets that are missing `now`. A missing topic counts as deleted, unless all topics are missing.
+    /// Compares these earlier end offsets with those of `now`, and describes the partitions that end
+    /// lower or do not answer. Returns `None` if there are none. A missing or recreated topic counts as
+    /// deleted on purpose, unless all topics are missing.
     fn losses(&self, now: &Self) -> Option<String> {
+        let Self(earlier) = self;
+        let Self(current) = now;
         let mut lines = Vec::new();
-        let mut kept = 0;
-        for (place, (id, before)) in &self.0 {
-            let Some((_, end)) = now.0.get(place).filter(|(present, _)| present == id) else {
+        let mut compared = 0;
+        for (partition, (topic_id, before)) in earlier {
+            let Some((_, end)) =
+                current.get(partition).filter(|(current_id, _)| current_id == topic_id)
+            else {
                 continue;
             };
-            kept += 1;
+            compared += 1;
             match (*before, *end) {
                 (Some(before), Some(end)) if end < before => {
-                    lines.push(format!("{place} ended at {before}, and now at {end}"));
+                    lines.push(format!("{partition} ended at {before}, and now at {end}"));
                 }
-                (Some(_), None) => lines.push(format!("the end offset of {place} cannot be read")),
+                (Some(_), None) => {
+                    lines.push(format!("the end offset of {partition} cannot be read"))
+                }
                 _ => {}
             }
         }
 
-        if kept == 0 && !self.0.is_empty() {
+        if compared == 0 && !earlier.is_empty() {
             return Some("all topics are gone".to_owned());
         }
         if lines.is_empty() {
@@ -116,7 +124,7 @@ impl Ends {
         }
         let count = lines.len();
         let named = lines[..count.min(NAMED_MAX)].join("; ");
-        Some(format!("records may be lost in {count} of {kept} partitions: {named}"))
+        Some(format!("records may be lost in {count} of {compared} partitions: {named}"))
     }
 }
 

@@ -44,8 +44,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     }
 }
 
-/// Finds out which program each node runs, checks for obstacles and harm, and then replaces the nodes
-/// one by one. With `--dry-run` it only prints the plan.
+/// Finds out which program each node runs, checks for obstacles and for harm (what would not work while
+/// a node is stopped), and then replaces the nodes one by one. With `--dry-run` it only prints the
+/// plan. Returns the exit code.
 async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let target = if parsed.has("back") { Software::Kafka } else { Software::Vltava };
     let commands = Commands::parse(parsed, target)?;
@@ -59,6 +60,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
 
     let seen = look::before_stop(cluster).await?;
+    // Going back to Kafka must also work without a quorum.
     if seen.active().is_none() && target == Software::Vltava {
         return Err(Failure::new("no controller is active, and nothing was stopped"));
     }
@@ -67,6 +69,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let mut watcher = Watcher { cluster, controllers, time_limit };
     let survey = survey(&mut watcher, &seen, &left, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
+    // `left` are the nodes to replace. Those in `plan.kept` run the target program already.
     left.retain(|member| !plan.kept.contains(&member.id));
     commands.check_for(&left)?;
 
@@ -135,9 +138,10 @@ async fn obstacles(
     let mut obstacles = Vec::new();
     if !left.is_empty() {
         let asking = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
-        let late = || Ok(vec!["the cluster does not describe itself in time".to_owned()]);
-        obstacles =
-            tokio::time::timeout(OBSTACLES_TIMEOUT, asking).await.unwrap_or_else(|_| late())?;
+        obstacles = match tokio::time::timeout(OBSTACLES_TIMEOUT, asking).await {
+            Ok(found) => found?,
+            Err(_) => vec!["the cluster does not describe itself in time".to_owned()],
+        };
     }
 
     let Some(template) = &commands.check else { return Ok(obstacles) };

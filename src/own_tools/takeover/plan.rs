@@ -1,4 +1,7 @@
 //! Decides which nodes are replaced, and which of them cannot wait until the cluster is healthy. Pure.
+//!
+//! In a takeover, Vltava replaces Kafka on the nodes of a running cluster, one at a time, by the
+//! operator's shell commands. *Going back* is the reverse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -73,16 +76,19 @@ impl Survey {
     /// if a node is down and the operator has not said what to do about it.
     pub(super) fn plan(&self, target: Software) -> Result<Plan, String> {
         let is_back = target == Software::Kafka;
+        // The operator can force one named node back to Kafka, however unhealthy the cluster is.
         let is_forced = self.is_named && self.accepts_harm && self.software.len() == 1;
         let mut plan = Plan { is_partial: !self.has_quorum, ..Plan::default() };
         for (&id, &software) in &self.software {
             let is_unhealthy = self.unhealthy.contains(&id);
             let is_only_unhealthy = is_unhealthy && self.unhealthy.len() == 1 && self.has_quorum;
             match software {
+                // This node needs no change.
                 Some(runs) if runs == target => {
                     plan.kept.insert(id);
                 }
                 Some(_) if is_back && (is_forced || is_only_unhealthy) => plan.faulty = Some(id),
+                // This node is replaced in its turn.
                 Some(_) => {}
                 None if is_unhealthy || !self.has_quorum => {
                     plan.down.insert(id);
@@ -93,6 +99,7 @@ impl Survey {
             }
         }
 
+        // Without a quorum, the plan must start or replace some node, or it would wait forever.
         if plan.is_partial && plan.down.is_empty() && plan.faulty.is_none() {
             return Err(format!(
                 "no controller is active: start {target} on the controllers by hand"

@@ -1,4 +1,7 @@
 //! Carries a plan out: stops one program on a node, starts the other, and waits until everything is in sync.
+//!
+//! In a takeover, Vltava replaces Kafka on the nodes of a running cluster, one at a time, by the
+//! operator's shell commands. *Going back* is the reverse.
 
 use std::time::{Duration, Instant};
 
@@ -36,16 +39,18 @@ pub(super) async fn software_at(connection: &Connection) -> Option<Software> {
 }
 
 impl Takeover<'_> {
-    /// Replaces all nodes that are left: first those that are down, then a faulty one, and then each
-    /// of the others once the cluster is healthy.
+    /// Replaces all nodes that are left: first those that are down, then the one that the plan marks as
+    /// faulty, and then each of the others once the cluster is healthy.
     pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
         let members = self.left.clone();
-        let is_down = |member: &&Member| plan.down.contains(&member.id);
-        let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
+        let down: Vec<_> =
+            self.left.iter().filter(|member| plan.down.contains(&member.id)).cloned().collect();
         self.start_all(&down).await?;
         if let Some(member) = self.left.iter().find(|member| plan.faulty == Some(member.id)) {
             self.replace(&member.clone()).await?;
         }
+
+        // The nodes were listed without an active controller, so the list may be incomplete.
         if plan.is_partial {
             self.left.clear();
             return Err("the quorum is back: run the same command again for the other nodes".into());
@@ -107,10 +112,12 @@ impl Takeover<'_> {
         let began = Instant::now();
         let end = began + self.watcher.time_limit;
         complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
+        // The witness is a connection whose end shows that the old process is gone.
         let witness = self.watcher.witness(member).await;
         shell::run(&order::command(&self.commands.stop, member)?, end).await?;
         witness.await_gone(end).await?;
 
+        // Any failure from here on leaves the node without its old program, so it gets advice below.
         let started = async {
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
             self.watcher.await_listening(member, witness.is_connected(), end).await?;

@@ -72,6 +72,8 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         return by_policy(facts, &what);
     }
 
+    // The authorizer reads the ACLs from a metadata image, so build one that counts as loaded, with
+    // made-up ids.
     let mut image = Image::default();
     image.provenance.offset = 0;
     for (number, acl) in (1_u128..).zip(&facts.acls) {
@@ -89,16 +91,18 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     };
     let rule = authorizer.decide(&image, subject, action);
 
+    // Name the group or role to which the deciding ACL applies, and the groups that would reverse the
+    // answer.
     let through = subject
         .through(&rule)
         .map(|principal| format!(", through {principal}"))
         .unwrap_or_default();
-    let others = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
-    let change = if rule.is_allowed() { "unless" } else { "but may if" };
-    let condition = if others.is_empty() {
+    let deciding_groups = other_groups(facts, &authorizer, &image, action, rule.is_allowed());
+    let conjunction = if rule.is_allowed() { "unless" } else { "but may if" };
+    let condition = if deciding_groups.is_empty() {
         String::new()
     } else {
-        format!(", {change} its login has {}", others.join(" or "))
+        format!(", {conjunction} its login has {}", deciding_groups.join(" or "))
     };
     let allowed = format!("{who} may {what}{condition}");
     let denied = Answer::new(format!("{who} may not {what}{condition}"));
@@ -139,7 +143,8 @@ fn by_policy(facts: &Facts, action: &str) -> Answer {
         .because(cause)
 }
 
-/// Some groups that would change the answer, if the question names none.
+/// Lists some groups of users whose membership would reverse the answer `is_allowed`. Returns none if
+/// the question names the login's groups, or if the brokers apply no groups.
 fn other_groups(
     facts: &Facts,
     authorizer: &Authorizer,
@@ -195,7 +200,8 @@ fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
     cause.next(format!("to allow it: vltava acls --add {}", options(&wanted)))
 }
 
-/// The reason why an ACL that nearly matches the question does not apply.
+/// Returns the reason why an allowing ACL that nearly matches the question does not apply, or `None` if
+/// it is unrelated. `membership` has the principal's groups and roles.
 fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Option<&'static str> {
     let is_permission = acl.permission_type == PermissionType::Allow.code();
     if !is_permission || acl.resource_type != facts.resource_type.code() {
@@ -203,21 +209,22 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
     }
 
     let is_literal = acl.pattern_type == PatternType::Literal.code();
-    let covers = if is_literal {
+    let matches_resource = if is_literal {
         acl.resource_name == facts.name || acl.resource_name == WILDCARD
     } else {
         facts.name.starts_with(&acl.resource_name)
     };
-    let is_principal = acl.principal == facts.principal
+    let matches_principal = acl.principal == facts.principal
         || acl.principal == WILDCARD_PRINCIPAL
         || membership.is_some_and(|membership| membership.has(&acl.principal));
     // People write `orders*` and expect a prefix.
     let prefix = if is_literal { acl.resource_name.strip_suffix('*') } else { None };
 
-    match (covers, is_principal) {
+    match (matches_resource, matches_principal) {
         (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
             "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",
         ),
+        // The permission to see masked fields is an ACL for a topic name of the form `/tags/TAG/TOPIC`.
         (true, true) if facts.name.starts_with(TAGS) && !acl.is_of_tags() => {
             Some("only a name or a prefix that begins with /tags/ shows masked fields")
         }
@@ -237,9 +244,10 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
     }
 }
 
-/// The options of `acls` for an ACL.
+/// Returns the options with which `vltava acls` adds or removes this ACL.
 fn options(acl: &Acl) -> String {
-    let side = if acl.permission_type == PermissionType::Deny.code() { "deny" } else { "allow" };
+    let permission =
+        if acl.permission_type == PermissionType::Deny.code() { "deny" } else { "allow" };
     let name = quoted(&acl.resource_name);
     let resource = match ResourceType::from_code(acl.resource_type) {
         Some(ResourceType::Topic) => format!("--topic {name}"),
@@ -256,11 +264,13 @@ fn options(acl: &Acl) -> String {
     };
     let host = match acl.host.as_str() {
         WILDCARD => String::new(),
-        host => format!(" --{side}-host {}", quoted(host)),
+        host => format!(" --{permission}-host {}", quoted(host)),
     };
     let operation = Operation::from_code(acl.operation).map_or("All", Operation::spelled);
     let principal = quoted(&acl.principal);
-    format!("--{side}-principal {principal}{host} --operation {operation} {resource}{prefixed}")
+    format!(
+        "--{permission}-principal {principal}{host} --operation {operation} {resource}{prefixed}"
+    )
 }
 
 #[cfg(test)]

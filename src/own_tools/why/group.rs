@@ -51,13 +51,14 @@ pub(crate) struct Client {
 
 /// The joins and leaves of a client.
 #[derive(Debug, Default)]
-struct Moves {
+struct JoinsAndLeaves {
     joined: usize,
     /// How long each member that has left was in the group.
     stays: Vec<Millis>,
 }
 
-/// Explains the state of a group.
+/// Explains the state of a consumer group: that it is empty, rebalances again and again, or is
+/// rebalancing now. A stable group gets an answer without a cause.
 pub(crate) fn explain(facts: &Facts) -> Answer {
     let group = &facts.group;
     let state = facts.state.as_str();
@@ -70,10 +71,10 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let members = counted(facts.members, "member");
     let answer = Answer::new(format!("group {group} is {state} with {members}, {since}"));
 
-    let moves = moves(generations);
+    let by_client = joins_and_leaves(generations);
     if state == "Empty" {
         let mut cause = Cause::new("the group has no members").next("start its consumers");
-        for (client, moves) in &moves {
+        for (client, moves) in &by_client {
             if let Some(&stay) = moves.stays.last() {
                 cause = cause.seen(format!(
                     "{} has left; it was there for {}",
@@ -85,12 +86,14 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         return answer.because(cause);
     }
 
+    // Rebalances recur either because a member keeps being replaced, or without any change of members.
+    // Only in the first case is a client to blame.
     let is_flapping = is_recurring(&replacements(generations), facts.now);
     if is_flapping || is_recurring(&rejoins(generations, &facts.restarts), facts.now) {
-        let moves = if is_flapping { moves } else { BTreeMap::new() };
+        let suspects = if is_flapping { by_client } else { BTreeMap::new() };
         let count = generations.len();
         let seen = format!("{count} rebalances in {}", span(facts.window_ms));
-        return answer.because(cause_of_rebalances(&moves).seen(seen));
+        return answer.because(cause_of_rebalances(&suspects).seen(seen));
     }
 
     if state == "Stable" {
@@ -138,22 +141,30 @@ fn replacements(generations: &[Generation]) -> Vec<Millis> {
 /// The times of the rebalances that neither other members nor the restart of a node explain. A cooperative rebalance
 /// takes two generations.
 fn rejoins(generations: &[Generation], restarts: &[Millis]) -> Vec<Millis> {
-    let is_same = |window: &&[Generation]| {
-        window.iter().all(|generation| generation.members == window[0].members)
-    };
-    let times = generations.windows(3).filter(is_same).map(|window| window[2].at);
+    let mut times = Vec::new();
+    for window in generations.windows(3) {
+        let time = window[2].at;
+        let has_same_members =
+            window.iter().all(|generation| generation.members == window[0].members);
+        if has_same_members
+            && restarts.iter().all(|restart| (time - restart).abs() > SETTLING_MS / 4)
+        {
+            times.push(time);
+        }
+    }
     times
-        .filter(|time| restarts.iter().all(|restart| (time - restart).abs() > SETTLING_MS / 4))
-        .collect()
 }
 
 /// The joins and leaves between generations, by client.
-fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
-    let mut moves: BTreeMap<&Client, Moves> = BTreeMap::new();
+fn joins_and_leaves(generations: &[Generation]) -> BTreeMap<&Client, JoinsAndLeaves> {
+    let mut moves: BTreeMap<&Client, JoinsAndLeaves> = BTreeMap::new();
     let mut joined_at: BTreeMap<&str, Millis> = BTreeMap::new();
     if let Some(first) = generations.first() {
-        joined_at.extend(first.members.keys().map(|id| (id.as_str(), first.at)));
+        for id in first.members.keys() {
+            joined_at.insert(id, first.at);
+        }
     }
+
     for (before, after) in generations.iter().zip(generations.iter().skip(1)) {
         for (id, client) in after.members.iter().filter(|(id, _)| !before.members.contains_key(*id))
         {
@@ -169,8 +180,9 @@ fn moves(generations: &[Generation]) -> BTreeMap<&Client, Moves> {
     moves
 }
 
-/// The cause of many rebalances: the client that comes and goes most often.
-fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
+/// Returns the cause of many rebalances: the client that has left most often, and why it probably does,
+/// judging by how long it stays. If `moves` is empty, the members have not changed.
+fn cause_of_rebalances(moves: &BTreeMap<&Client, JoinsAndLeaves>) -> Cause {
     let busiest = moves.iter().max_by_key(|(_, moves)| moves.stays.len());
     let Some((client, moves)) = busiest else {
         return Cause::new("members rejoin although none has joined or left").next(
@@ -178,23 +190,25 @@ fn cause_of_rebalances(moves: &BTreeMap<&Client, Moves>) -> Cause {
              clients name the reason of each rebalance",
         );
     };
+
     let name = &client.name;
     let joined = moves.joined;
     let left = moves.stays.len();
     let seen = format!("{name} has joined {joined} times and left {left} times");
+
     let mut stays = moves.stays.clone();
     stays.sort_unstable();
-    let stay = stays.get(stays.len() / 2).copied().unwrap_or(0);
-    let seen = format!("{seen}, mostly after {}", span(stay));
+    let median_stay = stays.get(stays.len() / 2).copied().unwrap_or(0);
+    let seen = format!("{seen}, mostly after {}", span(median_stay));
 
     let poll = client.poll_ms;
     let session = client.session_ms;
     // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
-    let cause = if poll > 0 && stay >= poll && stay < poll * 3 / 2 {
+    let cause = if poll > 0 && median_stay >= poll && median_stay < poll * 3 / 2 {
         Cause::new(format!("{name} needs longer than max.poll.interval.ms for its records"))
             .seen(format!("its max.poll.interval.ms is {poll}"))
             .next("lower max.poll.records, or raise max.poll.interval.ms")
-    } else if session > 0 && stay >= session {
+    } else if session > 0 && median_stay >= session {
         Cause::new(format!("{name} is lost again and again, and comes back"))
             .seen(format!("its session.timeout.ms is {session}"))
             .next("look for restarts, long pauses and a bad network at that client")

@@ -80,7 +80,8 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
         return cause.clone();
     }
 
-    let Some([before, now]) = missing.behind else {
+    // The lag in records at the first and at the second reading.
+    let Some([earlier_lag, lag]) = missing.behind else {
         return Cause::new(format!("broker {id} does not replicate, or its progress is unknown"))
             .seen(match facts.leader {
                 Some(leader) => format!("{place}: the leader is broker {leader}"),
@@ -89,40 +90,40 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
             .next(format!("vltava why leader {place}"));
     };
 
-    let mut lacks = format!("{place}: it lacks {now} records, {before} a moment ago");
+    let mut evidence = format!("{place}: it lacks {lag} records, {earlier_lag} a moment ago");
     if let Some(since_ms) = missing.since_ms
-        && now > 0
+        && lag > 0
     {
-        lacks.push_str(&format!("; the first of them is {} old", span(since_ms)));
+        evidence.push_str(&format!("; the first of them is {} old", span(since_ms)));
     }
     if let Some(rate) = missing.throttle
-        && now > 0
+        && lag > 0
     {
         return Cause::new(format!("broker {id} replicates with a limit of {rate} bytes a second"))
-            .seen(lacks)
+            .seen(evidence)
             .next(
                 "raise follower.replication.throttled.rate and leader.replication.throttled.rate, \
                  or remove them if no reassignment needs them",
             );
     }
 
-    let copies = if missing.is_new { "builds its new replica" } else { "catches up" };
-    match before - now {
-        _ if now == 0 => Cause::new(format!("broker {id} has just caught up"))
-            .seen(lacks)
+    let activity = if missing.is_new { "builds its new replica" } else { "catches up" };
+    match earlier_lag - lag {
+        _ if lag == 0 => Cause::new(format!("broker {id} has just caught up"))
+            .seen(evidence)
             .next("wait: the leader adds it to the in-sync set within seconds"),
         gained @ 1.. => {
-            let rest = span(now.saturating_mul(missing.over_ms) / gained);
-            Cause::new(format!("broker {id} {copies}"))
-                .seen(format!("{lacks}; {rest} to go"))
+            let time_left = span(lag.saturating_mul(missing.over_ms) / gained);
+            Cause::new(format!("broker {id} {activity}"))
+                .seen(format!("{evidence}; {time_left} to go"))
                 .next("wait")
         }
         0 => Cause::new(format!("broker {id} replicates nothing"))
-            .seen(lacks)
+            .seen(evidence)
             .next(format!("look for errors of the fetcher in the log of broker {id}"))
             .next(format!("check that broker {id} reaches the leader's listener")),
         _ => Cause::new(format!("broker {id} replicates more slowly than producers write"))
-            .seen(lacks)
+            .seen(evidence)
             .next(format!("look at the disk, the network and the processor of broker {id}"))
             .next("spread the load: vltava rebalance"),
     }

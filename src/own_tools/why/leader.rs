@@ -1,4 +1,7 @@
 //! Explains why a partition has no leader, or not its preferred one. Pure.
+//!
+//! A replica is *complete* if it has all committed records: it is in sync, or an eligible leader
+//! (KIP-966). Its [`Holding`] is what its broker reports of its log.
 
 use super::problem::offline_cause;
 use vltava_operations::why::{Answer, Cause};
@@ -35,7 +38,7 @@ pub(crate) struct Replica {
     pub(crate) end: Option<Offset>,
 }
 
-/// Explains the leader of a partition.
+/// Says which broker leads a partition, and if that is not the preferred one, or there is none, why.
 pub(crate) fn explain(facts: &Facts) -> Answer {
     let place = &facts.place;
     let epoch = facts.epoch;
@@ -95,15 +98,10 @@ fn explain_leaderless(facts: &Facts) -> Answer {
     }
 
     // A replica that only lacks room or a key still has its records, so nothing has to be given up.
-    let is_lost = |problem: &Problem| matches!(problem.code, Code::DiskFailed | Code::LogsOffline);
     let may_be_lost = complete.iter().all(|replica| {
-        !replica.serves
-            || (replica.is_offline
-                && facts
-                    .problems
-                    .iter()
-                    .any(|problem| problem.node == replica.id && is_lost(problem)))
+        !replica.serves || (replica.is_offline && has_lost_logs(replica.id, &facts.problems))
     });
+
     let mut answer = answer;
     for replica in complete {
         let id = replica.id;
@@ -119,30 +117,49 @@ fn explain_leaderless(facts: &Facts) -> Answer {
         };
         answer = answer.because(cause.seen(seen.clone()));
     }
+
+    // Offer the unclean election once, with the last cause.
     if may_be_lost && let Some(last) = answer.causes.pop() {
         answer.causes.push(with_unclean_election(last, facts));
     }
     answer
 }
 
-/// Adds an unclean election to the cause's next steps as a last resort, with its price, if another replica could lead.
+fn has_lost_logs(broker: NodeId, problems: &[Problem]) -> bool {
+    problems.iter().any(|problem| {
+        problem.node == broker && matches!(problem.code, Code::DiskFailed | Code::LogsOffline)
+    })
+}
+
+/// The end of a replica's log, if its broker has reported one, in the form in which an election
+/// compares it with those of the other replicas.
+fn comparable_end(replica: &Replica, facts: &Facts) -> Option<LogEnd> {
+    let all_ends = facts.replicas.iter().filter_map(|other| other.holding?.end());
+    Some(replica.holding?.end()?.among(all_ends))
+}
+
+/// Adds an unclean election to the cause's next steps as a last resort, with the records that it would
+/// lose. Returns the cause unchanged if no incomplete replica could lead.
 fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
-    let own_end = |replica: &Replica| replica.holding?.end();
-    let end = |replica: &Replica| {
-        Some(own_end(replica)?.among(facts.replicas.iter().filter_map(own_end)))
-    };
-    let can_lead = |replica: &&Replica| {
-        replica.serves
-            && !replica.is_offline
-            && !replica.is_complete
-            && (replica.holding.is_none() || end(replica).is_some())
-    };
-    let candidates: Vec<_> = facts.replicas.iter().filter(can_lead).collect();
+    // A broker that makes no report, such as Kafka, is taken to have a log.
+    let candidates: Vec<_> = facts
+        .replicas
+        .iter()
+        .filter(|replica| {
+            replica.serves
+                && !replica.is_offline
+                && !replica.is_complete
+                && (replica.holding.is_none() || comparable_end(replica, facts).is_some())
+        })
+        .collect();
 
     // The election takes the longest log if all candidates report theirs, and else the first one.
+    // Searching backwards makes the first of equal candidates win.
     let can_compare = candidates.iter().all(|replica| replica.holding.is_some());
-    let best =
-        candidates.iter().rev().max_by_key(|replica| if can_compare { end(replica) } else { None });
+    let best = candidates
+        .iter()
+        .rev()
+        .max_by_key(|replica| if can_compare { comparable_end(replica, facts) } else { None });
     let Some(&&Replica { id, holding, end: listed, .. }) = best else { return cause };
     let offset = holding.and_then(Holding::end).map(|end| end.offset).or(listed);
     let lost = offset.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
@@ -165,7 +182,7 @@ fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
 
 /// Describes the state and the log of each replica, in one line.
 fn replicas(facts: &Facts) -> String {
-    let shown = |replica: &Replica| {
+    let descriptions = facts.replicas.iter().map(|replica| {
         let state = match replica {
             Replica { serves: false, .. } => "does not serve",
             Replica { is_offline: true, .. } => "offline",
@@ -188,8 +205,8 @@ fn replicas(facts: &Facts) -> String {
             _ => String::new(),
         };
         format!("{} {state}{log}", replica.id)
-    };
-    facts.replicas.iter().map(shown).collect::<Vec<_>>().join(", ")
+    });
+    descriptions.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

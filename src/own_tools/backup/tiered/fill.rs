@@ -1,5 +1,8 @@
 //! Rebuilds a partition's log from its remote segments, and replaces the partition's empty log with it.
 //!
+//! This restores a topic from tiered storage alone, on the disk of a stopped broker. A [`Survey`] has
+//! the partition's remote segments, and a plan that says which [`Part`] of which segment to take.
+//!
 //! The batches stay as they are, except for their leader epoch, which becomes 0: the new topic counts its epochs from 0
 //! again, and a client that has seen a higher epoch would treat the cluster's metadata as stale.
 
@@ -44,6 +47,11 @@ fn io_failure(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::new(format!("{}: {error}", path.display()))
 }
 
+/// The user id of a file's owner, or `None` if it cannot be read.
+fn owner(path: &Path) -> Option<u32> {
+    std::fs::metadata(path).map(|metadata| metadata.uid()).ok()
+}
+
 impl<'a> Target<'a> {
     /// Checks that the partition in `dir` may get the records of the topic `source`. The inner error
     /// says why it must be left alone.
@@ -70,7 +78,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Restores the partition from its remote segments. Returns false if offsets are, or may be, missing.
+    /// Restores the partition from its remote segments, and prints its progress through `tell`.
+    /// Returns `false` if offsets are, or may be, missing.
     pub(super) async fn fill(
         &self,
         archive: &Archive,
@@ -89,11 +98,13 @@ impl<'a> Target<'a> {
         }
 
         // Build the log in a directory named like a deleted partition's, which the node removes after a crash.
-        let aside = self.dir.with_file_name(names::deleted(self.at, self.id));
-        let _ = Disk.remove_dir(&aside);
-        Disk.create_dir(&aside).map_err(io_failure(&aside))?;
-        let outcome = self.fill_aside(&aside, archive, survey, tell).await;
-        let _ = Disk.remove_dir(&aside);
+        let work_dir = self.dir.with_file_name(names::deleted(self.at, self.id));
+        // An interrupted run may have left the directory behind. Usually it does not exist.
+        let _ = Disk.remove_dir(&work_dir);
+        Disk.create_dir(&work_dir).map_err(io_failure(&work_dir))?;
+        let outcome = self.build_and_swap(&work_dir, archive, survey, tell).await;
+        // If this fails, the node removes the directory later.
+        let _ = Disk.remove_dir(&work_dir);
         outcome
     }
 
@@ -110,17 +121,17 @@ impl<'a> Target<'a> {
             .map_err(failed)
     }
 
-    /// Builds the log inside the directory `aside`, and then swaps it with the empty partition.
+    /// Builds the log inside the directory `work_dir`, and then swaps it with the empty partition.
     /// Returns `false` if offsets are, or may be, missing.
-    async fn fill_aside(
+    async fn build_and_swap(
         &self,
-        aside: &Path,
+        work_dir: &Path,
         archive: &Archive,
         survey: Survey,
         tell: Tell<'_>,
     ) -> Result<bool, Failure> {
-        let owner = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.uid()).ok();
-        if owner(aside) != owner(self.dir) {
+        // The node could not write files that another user has created.
+        if owner(work_dir) != owner(self.dir) {
             return Err(Failure::new(format!(
                 "{} belongs to another user: run this as the node's user",
                 self.dir.display()
@@ -128,14 +139,16 @@ impl<'a> Target<'a> {
         }
 
         let Survey { keys, mut plan, has_damage, .. } = survey;
-        let new_dir = aside.join(names::partition(self.at));
+        let new_dir = work_dir.join(names::partition(self.at));
         let now = Clock::System.now();
         let log = self.open(&new_dir, plan.start, now)?;
         let mut writer = Writer { log, next: plan.start, batches: 0, now };
         let mut is_whole = !has_damage;
         let end = plan.ends.iter().copied().max().unwrap_or(0);
 
+        // `part.copy` is the index of the part's remote segment, both in `keys` and in the plan.
         while let Some(part) = plan.part_at(writer.next) {
+            // No remote segment has the next offsets.
             if part.offsets.start > writer.next {
                 tell(missing(&(writer.next..part.offsets.start)));
                 writer.abort_transactions(part.offsets.start, tell)?;
@@ -169,11 +182,11 @@ impl<'a> Target<'a> {
 
         let last = writer.log.log_end_offset() - 1;
         writer.finish(&new_dir, tell)?;
-        let log_dir = aside.parent().unwrap_or(aside);
-        let moved = Disk
-            .rename(self.dir, &aside.join("empty"))
-            .and_then(|()| Disk.rename(&new_dir, self.dir));
-        moved.and_then(|()| Disk.fsync_dir(log_dir)).map_err(io_failure(self.dir))?;
+        let log_dir = work_dir.parent().unwrap_or(work_dir);
+        // Move the empty partition into the work directory, and the new log into its place.
+        Disk.rename(self.dir, &work_dir.join("empty")).map_err(io_failure(self.dir))?;
+        Disk.rename(&new_dir, self.dir).map_err(io_failure(self.dir))?;
+        Disk.fsync_dir(log_dir).map_err(io_failure(self.dir))?;
         tell(format!("offsets {} to {last} are restored", plan.start));
         Ok(is_whole)
     }
@@ -202,9 +215,10 @@ impl Writer {
         end: Offset,
     ) -> Result<Result<(), Error>, Failure> {
         self.next = part.offsets.start;
+        // The byte position in the remote segment, and the least offset that its next batch may have.
         let mut position = 0;
         let mut min_offset = key.start_offset;
-        let mut is_first = true;
+        let mut is_first_append = true;
         while self.next < part.offsets.end {
             let bytes = match batches(archive, key, position, min_offset..end).await {
                 Ok(Some(bytes)) => bytes,
@@ -224,11 +238,14 @@ impl Writer {
                 let first = batch.header().base_offset;
                 let last = batch.header().last_offset();
                 // Stop at a batch that straddles the next offset: a batch cannot be restored in part.
-                is_in_order = !(first..last).contains(&(self.next - 1));
+                let is_straddling = first < self.next && self.next <= last;
+                is_in_order = !is_straddling;
                 if !is_in_order {
                     break;
                 }
                 min_offset = last + 1;
+
+                // The segment is read from its start, so skip the batches outside the part.
                 if first >= self.next && last < part.offsets.end {
                     let start = to_append.len();
                     to_append.extend_from_slice(batch.bytes());
@@ -240,10 +257,10 @@ impl Writer {
 
             if !to_append.is_empty() {
                 // Roll a new segment, unless the log is empty: its first segment always begins at the log start.
-                if is_first && self.log.size() > 0 {
+                if is_first_append && self.log.size() > 0 {
                     self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
                 }
-                is_first = false;
+                is_first_append = false;
                 self.log.append_as_follower(&to_append.into(), NONE, self.now).map_err(failed)?;
             }
             if !is_in_order {
@@ -258,16 +275,17 @@ impl Writer {
     /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
     /// without any, read_committed consumers would wait forever or get aborted records.
     fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
+        // Abort the oldest transaction first.
         let mut open: Vec<_> = self
             .log
             .active_producers()
-            .filter_map(|(id, entry)| {
-                Some((entry.txn_first_offset?, id, entry.epoch, entry.last_timestamp))
+            .filter_map(|(producer_id, entry)| {
+                Some((entry.txn_first_offset?, producer_id, entry.epoch, entry.last_timestamp))
             })
             .collect();
         open.sort_unstable();
 
-        for (first, id, epoch, time) in open {
+        for (first, producer_id, epoch, time) in open {
             let offset = self.log.log_end_offset();
             if offset >= limit {
                 let why = "the gap of missing offsets has too little room for the abort markers of the open transactions";
@@ -275,10 +293,11 @@ impl Writer {
                     "{why}. Use --newest-bytes to begin after the gap"
                 )));
             }
+
             let mut builder = BatchBuilder::new()
                 .base_offset(offset)
                 .partition_leader_epoch(0)
-                .producer(id, epoch, NO_SEQUENCE)
+                .producer(producer_id, epoch, NO_SEQUENCE)
                 .transactional(true)
                 .control(true);
             let marker = EndTxnMarker { coordinator_epoch: 0 }.encode();
@@ -295,6 +314,7 @@ impl Writer {
     /// Syncs the log, reads it back, and clears its producer state: the new cluster assigns those producer ids to
     /// others.
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
+        // At the end of the log there is room for any number of markers.
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
         let snapshot_path = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
@@ -313,6 +333,7 @@ impl Writer {
             )));
         }
 
+        // Replace all producer snapshots with an empty one at the end of the log.
         for entry in Disk.list(dir).map_err(io_failure(dir))? {
             if entry.name.ends_with(names::SNAPSHOT) {
                 Disk.remove(&dir.join(entry.name)).map_err(io_failure(dir))?;

@@ -89,18 +89,19 @@ pub(super) fn run(args: &[String]) -> i32 {
             return Ok(0);
         }
 
+        // `is_whole` stays true while nothing is left out or missing, and decides the exit code.
         let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
         if parsed.has("verify") {
             is_whole &= verify(parsed, &archive, &chosen, newest_bytes).await?;
             return Ok(if is_whole { 0 } else { FAILED });
         }
 
-        let named = parsed.value("encryption-key");
-        let key = key_for_records(named, &settings, archive.is_encrypted())?;
+        let named_key = parsed.value("encryption-key");
+        let key = key_for_records(named_key, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
             let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
-            create_topics(&mut cluster, &chosen, named, tags).await?;
+            create_topics(&mut cluster, &chosen, named_key, tags).await?;
         } else {
             is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
         }
@@ -110,8 +111,11 @@ pub(super) fn run(args: &[String]) -> i32 {
 
 /// The settings as a node would read them, with its variables and its references to secrets.
 fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        let value = value.into_string().ok()?;
+        Some((name, value))
+    });
     let sources = Sources {
         file: Some(Path::new(file)),
         variables: variables.collect_map(),
@@ -129,16 +133,13 @@ fn key_for_records<'a>(
     settings: &'a BTreeMap<String, String>,
     are_copies_encrypted: bool,
 ) -> Result<Option<&'a str>, Failure> {
-    let value = |key: &str| settings.get(key).map(|text| text.trim());
-    match named.or(value("log.encryption.key").and_then(master_key)) {
+    let default_key = settings.get("log.encryption.key").and_then(|text| master_key(text.trim()));
+    let has_keys = settings.get(KEYS_LOCATION).is_some_and(|path| !path.trim().is_empty());
+    match named.or(default_key) {
         Some(name) => Ok(master_key(name)),
-        None if are_copies_encrypted
-            && value(KEYS_LOCATION).is_some_and(|path| !path.is_empty()) =>
-        {
-            Err(Failure::misread(
-                "the topics may have been encrypted at rest: name their master key by --encryption-key, or none",
-            ))
-        }
+        None if are_copies_encrypted && has_keys => Err(Failure::misread(
+            "the topics may have been encrypted at rest: name their master key by --encryption-key, or none",
+        )),
         None => Ok(None),
     }
 }
@@ -156,8 +157,9 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     let class = "remote.log.storage.manager.class.name";
     let class =
         settings.get(class).ok_or_else(|| Failure::new(format!("the settings lack {class}")))?;
-    let prefix = settings.get("remote.log.storage.manager.impl.prefix");
-    let prefix = prefix.map_or("rsm.config.", |prefix| prefix.trim());
+    let prefix = settings
+        .get("remote.log.storage.manager.impl.prefix")
+        .map_or("rsm.config.", |prefix| prefix.trim());
     let storage_settings = settings
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
@@ -190,14 +192,15 @@ async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure
     }
 }
 
-/// Chooses one topic id for each name. Where the store has several, exactly one must be in `ids`.
-/// Also returns whether every name got an id.
+/// Chooses one topic id for each name. The store has several if a topic was deleted and created
+/// again: then exactly one of them must be in `ids`, the values of `--topic-id`, or the name is left
+/// out with a warning. The second result is `true` if no name is left out.
 fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
-    let is_known = |id: &&String| {
-        topics.values().flat_map(BTreeMap::keys).any(|known| known.to_string() == **id)
-    };
-    if let Some(id) = ids.iter().find(|id| !is_known(id)) {
-        return Err(Failure::new(format!("the store has no such topic with the id {id}")));
+    for id in ids {
+        let mut stored_ids = topics.values().flat_map(BTreeMap::keys);
+        if !stored_ids.any(|stored| stored.to_string() == *id) {
+            return Err(Failure::new(format!("the store has no such topic with the id {id}")));
+        }
     }
 
     let mut chosen = Chosen::new();
@@ -223,6 +226,7 @@ fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
 }
 
 /// Prints for each partition which offsets a restore would bring back, and what it would leave out.
+/// With `newest_bytes`, a restore takes only the newest segments that fit into that size.
 async fn list(
     archive: &Archive,
     topics: &Topics,
@@ -232,8 +236,8 @@ async fn list(
         for (id, partitions) in candidates {
             tell(format!("{name}, with the id {id}:"));
             for partition in partitions {
-                let place = TopicPartition::new(name.clone(), *partition);
-                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
+                let topic_partition = TopicPartition::new(name.clone(), *partition);
+                let survey = Survey::read(archive, &topic_partition, *id, newest_bytes).await?;
                 let gaps = survey.gaps();
                 let Survey { plan, mut notes, modified, .. } = survey;
                 let parts = plan.parts();
@@ -244,12 +248,12 @@ async fn list(
                     let bytes = plan.bytes();
                     let time = time::iso(modified);
                     tell(format!(
-                        "  {place}: offsets {from} to {to}, {bytes} bytes, last written {time}"
+                        "  {topic_partition}: offsets {from} to {to}, {bytes} bytes, last written {time}"
                     ));
                 }
                 notes.extend(gaps.iter().map(plan::missing));
                 for note in notes {
-                    tell(format!("  {place}: {note}"));
+                    tell(format!("  {topic_partition}: {note}"));
                 }
             }
         }
@@ -259,8 +263,8 @@ async fn list(
 
 /// Returns the `masked.tags` for the restored topics. `named` is `--masked-tags`.
 ///
-/// The bucket does not record the setting, so the operator must name the tags if the topics' schemas
-/// have any.
+/// That setting makes brokers hide the fields to which a topic's schemas give these tags. The bucket
+/// does not record it, so the operator must name the tags, or `none`, if the schemas have any.
 async fn masked_tags<'a>(
     cluster: &mut Cluster,
     chosen: &Chosen,
@@ -270,16 +274,11 @@ async fn masked_tags<'a>(
         return Ok(named.filter(|tags| *tags != "none"));
     }
 
-    let may_apply = |subject: &&str| {
-        let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
-        // A subject that is named after its record may be any topic's.
-        topic.is_none_or(|topic| chosen.contains_key(topic))
-    };
     let why = match masks::registry(cluster).await {
         Ok(state) => state
             .tagged_subjects()
             .into_iter()
-            .find(may_apply)
+            .find(|subject| may_apply(subject, chosen))
             .map(|subject| format!("the subject '{subject}' has tags")),
         Err(error) => Some(format!("the schemas cannot be read ({error})")),
     };
@@ -290,6 +289,13 @@ async fn masked_tags<'a>(
     }
     tell("The bucket has no settings. If these topics had masked.tags, set that before the next step.".to_owned());
     Ok(None)
+}
+
+/// Whether the registry's `subject` may describe the records of a chosen topic.
+fn may_apply(subject: &str, chosen: &Chosen) -> bool {
+    let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
+    // A subject that is named after its record, not `TOPIC-key` or `TOPIC-value`, may be any topic's.
+    topic.is_none_or(|topic| chosen.contains_key(topic))
 }
 
 /// Creates the topics with their master `key` and masked `tags`, and has the brokers create their directories.
@@ -303,35 +309,36 @@ async fn create_topics(
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")]
         .into_iter()
         .chain(key.map(|name| ("encryption.key", name)))
-        .chain(tags.map(|tags| (MASKED_TAGS, tags)));
-    let describe_topic =
-        |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
+        .chain(tags.map(|tags| (MASKED_TAGS, tags)))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect_map();
+
+    let mut topics = Vec::new();
+    for (name, (_, partitions)) in chosen {
+        let partition_count = partitions.last().map_or(1, |last| *last as usize + 1);
+        topics.push(Topic {
             name: name.clone(),
             // A second replica would be empty, and if it became leader the filled one would be truncated.
             replication_factor: 1,
-            configs: configs
-                .clone()
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect_map(),
-            partitions: vec![
-                Partition::default();
-                partitions.last().map_or(1, |last| *last as usize + 1)
-            ],
+            configs: configs.clone(),
+            partitions: vec![Partition::default(); partition_count],
             ..Topic::default()
-        };
-
-    let topics: Vec<_> = chosen.iter().map(describe_topic).collect();
+        });
+    }
     create(cluster, &topics.iter().collect::<Vec<_>>(), None).await?;
 
     // Listing the end offset proves that the leader has opened the partition.
     let mut brokers = BTreeSet::new();
     for topic in &topics {
         for partition in (0..).take(topic.partitions.len()) {
-            let place = TopicPartition::new(topic.name.clone(), partition);
+            let topic_partition = TopicPartition::new(topic.name.clone(), partition);
             let opened = cluster.retry(async |cluster| {
-                let leader = cluster.find_leader(&place).await?;
-                let end = list_offset(cluster, &place, LATEST, 0).await;
-                end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&place))
+                let leader = cluster.find_leader(&topic_partition).await?;
+                let read_uncommitted = 0;
+                list_offset(cluster, &topic_partition, LATEST, read_uncommitted)
+                    .await
+                    .inspect_err(|_| cluster.forget_leader(&topic_partition))?;
+                Ok(leader)
             });
             brokers.insert(opened.await?);
         }
@@ -376,31 +383,31 @@ async fn fill_node(
     }
 
     // The log manager locks the directories, so that no node starts meanwhile.
-    let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
-    let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
+    let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default())
+        .map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
 
     let mut partition_dirs = node.discover().map_err(failed)?;
     partition_dirs.sort_by(|a, b| a.path.cmp(&b.path));
     let mut is_whole = true;
-    let mut count = 0;
+    let mut has_chosen_partition = false;
     for dir in partition_dirs {
-        let Directory::Partition(place) = dir.kind else { continue };
-        let Some((id, partitions)) = chosen.get(&place.topic) else { continue };
-        if !partitions.contains(&place.partition) {
+        let Directory::Partition(partition) = dir.kind else { continue };
+        let Some((id, partitions)) = chosen.get(&partition.topic) else { continue };
+        if !partitions.contains(&partition.partition) {
             continue;
         }
 
-        count += 1;
-        let tell = |line: String| tell(format!("{place}: {line}"));
-        match Target::check(&dir.path, &place, *id)? {
+        has_chosen_partition = true;
+        let tell = |line: String| tell(format!("{partition}: {line}"));
+        match Target::check(&dir.path, &partition, *id)? {
             Ok(mut target) => {
                 target.master.clone_from(&master);
-                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
+                let survey = Survey::read(archive, &partition, *id, newest_bytes).await?;
                 is_whole &= target.fill(archive, survey, &tell).await?;
             }
             Err(why) => {
                 // An earlier run may have filled it, which counts as success.
-                let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
+                let survey = Survey::read(archive, &partition, *id, newest_bytes).await?;
                 let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
                 let has = if is_filled { "has" } else { "lacks" };
                 tell(format!("left as it is: {why}. It {has} the records of its remote segments"));
@@ -412,27 +419,26 @@ async fn fill_node(
         }
     }
 
-    if count == 0 {
-        let dir = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
-        check_nothing_is_due(
-            dir.or(dirs.into_iter().next()).unwrap_or_default(),
-            chosen,
-            settings,
-        )?;
+    if !has_chosen_partition {
+        // The metadata log is in the first log directory by default.
+        let configured = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
+        let metadata_dir = configured.or(dirs.into_iter().next()).unwrap_or_default();
+        check_topics_are_elsewhere(metadata_dir, chosen, settings)?;
     }
     Ok(is_whole)
 }
 
 /// Checks a node on which no partition was found to restore. Fails unless its metadata log in `dir`
 /// knows the topics, and assigns them to other brokers.
-fn check_nothing_is_due(
+fn check_topics_are_elsewhere(
     dir: PathBuf,
     chosen: &Chosen,
     settings: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let image = stored_metadata(&dir).map_err(failed)?.image;
-    let id = settings.get("node.id").or_else(|| settings.get("broker.id"));
-    let id = id.and_then(|id| id.trim().parse().ok());
+    let configured_id = settings.get("node.id").or_else(|| settings.get("broker.id"));
+    let node_id = configured_id.and_then(|id| id.trim().parse().ok());
+
     for name in chosen.keys() {
         let Some(topic) = image.topics.by_name(name) else {
             return Err(Failure::new(format!(
@@ -440,8 +446,11 @@ fn check_nothing_is_due(
                  runs"
             )));
         };
+
         let mut partitions = (0..).map_while(|index| topic.partition(index));
-        if partitions.any(|partition| id.is_some_and(|id| partition.replicas.contains(&id))) {
+        if let Some(node_id) = node_id
+            && partitions.any(|partition| partition.replicas.contains(&node_id))
+        {
             return Err(Failure::new(format!(
                 "this node has a partition of {name}, but not in log.dirs"
             )));
@@ -466,18 +475,20 @@ async fn verify(
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let mut is_whole = true;
     for (name, (id, partitions)) in chosen {
-        cluster.metadata(Some(std::slice::from_ref(name)), false).await?;
+        // This only loads the topic's partitions into the client, for `cluster.has`.
+        let may_create = false;
+        cluster.metadata(Some(std::slice::from_ref(name)), may_create).await?;
         for partition in partitions {
-            let place = TopicPartition::new(name.clone(), *partition);
-            let survey = Survey::read(archive, &place, *id, newest_bytes).await?;
-            let problem = if cluster.has(&place) {
-                proof::problem_in_cluster(&mut cluster, &place, archive, &survey).await?
+            let topic_partition = TopicPartition::new(name.clone(), *partition);
+            let survey = Survey::read(archive, &topic_partition, *id, newest_bytes).await?;
+            let problem = if cluster.has(&topic_partition) {
+                proof::problem_in_cluster(&mut cluster, &topic_partition, archive, &survey).await?
             } else {
                 Some("the cluster has no such partition".to_owned())
             };
             is_whole &= problem.is_none();
             tell(format!(
-                "{place}: {}",
+                "{topic_partition}: {}",
                 problem.as_deref().unwrap_or("it serves the records of its remote segments")
             ));
         }

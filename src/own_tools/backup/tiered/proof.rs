@@ -19,27 +19,29 @@ use vltava_protocol::wire::records::{BatchHeader, split};
 
 pub(super) const INCOMPLETE: &str = "remote segments are damaged or missing: --list names them";
 
-/// Calls `visit` with each batch in `dir`, from the segment that has the offset `from` on. Fails at a
-/// damaged batch.
+fn failure_at(path: &Path, why: impl std::fmt::Display) -> Failure {
+    Failure::new(format!("{}: {why}", path.display()))
+}
+
+/// Calls `visit` with the header of each batch of the log in `dir`, from the start of the segment
+/// that has the offset `from`, until `visit` breaks. Fails at a damaged batch.
 pub(super) fn scan(
     dir: &Path,
     from: Offset,
     mut visit: impl FnMut(&BatchHeader) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
-    let wrong = |path: &Path, why: &dyn std::fmt::Display| {
-        Failure::new(format!("{}: {why}", path.display()))
-    };
-
-    let listed = segments(dir).map_err(|error| wrong(dir, &error))?;
+    let listed = segments(dir).map_err(|error| failure_at(dir, error))?;
     let first = listed.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
+
     for (base, _) in listed.into_iter().skip(first) {
         let path = dir.join(names::file(base, names::LOG));
-        let file = Disk::open_to_read(&path).map_err(|error| wrong(&path, &error))?;
-        let end = file.len().map_err(|error| wrong(&path, &error))?;
-        let mut scanner = Scanner::batches(&*file, 0, end, base);
-        while let Some(entry) = scanner.next_header().map_err(|bad| wrong(&path, &bad))? {
-            let batch = scanner.batch(&entry).map_err(|bad| wrong(&path, &bad))?;
-            batch.check_crc().map_err(|error| wrong(&path, &error))?;
+        let file = Disk::open_to_read(&path).map_err(|error| failure_at(&path, error))?;
+        let file_bytes = file.len().map_err(|error| failure_at(&path, error))?;
+
+        let mut scanner = Scanner::batches(&*file, 0, file_bytes, base);
+        while let Some(entry) = scanner.next_header().map_err(|bad| failure_at(&path, bad))? {
+            let batch = scanner.batch(&entry).map_err(|bad| failure_at(&path, bad))?;
+            batch.check_crc().map_err(|error| failure_at(&path, error))?;
             if visit(&entry.header).is_break() {
                 return Ok(());
             }
@@ -73,17 +75,13 @@ async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader
 
 /// Whether two batches are the same, apart from their leader epochs and their encryption.
 fn is_same(a: &BatchHeader, b: &BatchHeader) -> bool {
-    let facts = |header: &BatchHeader| {
-        let offsets = (header.base_offset, header.last_offset_delta, header.records_count);
-        (
-            offsets,
-            header.base_timestamp,
-            header.max_timestamp,
-            header.producer_id,
-            header.base_sequence,
-        )
-    };
-    facts(a) == facts(b)
+    a.base_offset == b.base_offset
+        && a.last_offset_delta == b.last_offset_delta
+        && a.records_count == b.records_count
+        && a.base_timestamp == b.base_timestamp
+        && a.max_timestamp == b.max_timestamp
+        && a.producer_id == b.producer_id
+        && a.base_sequence == b.base_sequence
 }
 
 /// Whether the partition in `dir` was filled from these remote segments.
@@ -105,7 +103,9 @@ pub(super) async fn is_filled(
     Ok(is_there)
 }
 
-/// The reason why the cluster does not serve the records of these remote segments; none if it does.
+/// Returns the reason why the cluster does not serve the records of a partition's remote segments,
+/// or `None` if it does. Compares one sample batch and the range of offsets, which is enough because
+/// a partition is filled as a whole.
 pub(super) async fn problem_in_cluster(
     cluster: &mut Cluster,
     partition: &TopicPartition,
@@ -113,18 +113,21 @@ pub(super) async fn problem_in_cluster(
     survey: &Survey,
 ) -> Result<Option<String>, Failure> {
     let parts = survey.plan.parts();
-    let Some(wanted) = sample(archive, survey).await? else {
+    let Some(expected) = sample(archive, survey).await? else {
+        // No remote segment is intact, so there is nothing to compare.
         return Ok(if survey.has_damage { Some(INCOMPLETE.to_owned()) } else { None });
     };
 
     let start = offset(cluster, partition, EARLIEST).await?;
     let end = offset(cluster, partition, LATEST).await?;
-    let first = match Reader::new(partition).fetch(cluster, wanted.base_offset, 1).await {
+    // A fetch returns at least one batch, however small its limit.
+    let bytes_max = 1;
+    let first = match Reader::new(partition).fetch(cluster, expected.base_offset, bytes_max).await {
         _ if end == 0 => return Ok(Some("it is empty: fill it on its broker".to_owned())),
         Err(error) if is_out_of_range(&error) => None,
         fetched => fetched?.first,
     };
-    if first.is_none_or(|first| !is_same(&first, &wanted)) {
+    if first.is_none_or(|first| !is_same(&first, &expected)) {
         return Ok(Some("its records differ from those of its remote segments".to_owned()));
     }
 

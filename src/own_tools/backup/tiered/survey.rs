@@ -1,4 +1,6 @@
-//! Reads the metadata and the batches of a partition's remote segments from the store.
+//! Reads the metadata and the batches of a partition's remote segments from the store of tiered
+//! storage. Successive leaders may have uploaded the same offsets, so segments can overlap. In a
+//! [`Plan`], a *copy* is a remote segment, and a *part* is the range of offsets that is taken from it.
 
 use std::ops::Range;
 
@@ -64,21 +66,21 @@ impl Survey {
         let modified = listed.iter().map(|copy| copy.modified).max().unwrap_or(0);
         let (complete, unfinished): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|copy| copy.is_complete);
-        let note =
-            |key: &SegmentKey, text: &str| format!("the remote segment {} {text}", name(key));
         let mut notes: Vec<_> = unfinished
             .iter()
             .map(|copy| note(&copy.key, "is left out: it is not complete"))
             .collect();
 
+        // Read the segments' metadata, several at a time. `keys` and `copies` get the same order.
         let mut keys = Vec::new();
         let mut copies = Vec::new();
         let mut has_damage = false;
         for batch in complete.chunks(AT_A_TIME) {
-            let tasks: Vec<_> = batch
-                .iter()
-                .map(|copy| tokio::spawn(read_facts(archive.clone(), copy.key.clone())))
-                .collect();
+            let mut tasks = Vec::new();
+            for copy in batch {
+                tasks.push(tokio::spawn(read_facts(archive.clone(), copy.key.clone())));
+            }
+
             for (copy, task) in batch.iter().zip(tasks) {
                 match task.await.map_err(|error| Error::Unavailable(error.to_string()))? {
                     Ok(facts) => {
@@ -94,23 +96,39 @@ impl Survey {
             }
         }
 
-        // Report each segment that is not taken whole.
         let plan = Plan::new(copies, newest_bytes);
-        let mut taken_from = vec![None; keys.len()];
-        for part in plan.parts() {
-            taken_from[part.copy] = Some(part.offsets.start);
-        }
-        for (((key, copy), end), from) in
-            keys.iter().zip(&plan.copies).zip(&plan.ends).zip(taken_from)
-        {
-            if *end < copy.offsets.end {
-                notes.push(note(key, &format!("is left out from offset {end} on: a later leader has truncated these records")));
-            } else if copy.offsets.start >= plan.start && from != Some(copy.offsets.start) {
-                notes.push(note(key, "overlaps with another: each offset is taken once"));
-            }
-        }
+        notes.extend(notes_on_partial_segments(&keys, &plan));
         Ok(Self { keys, plan, notes, has_damage, modified })
     }
+}
+
+fn note(key: &SegmentKey, text: &str) -> String {
+    format!("the remote segment {} {text}", name(key))
+}
+
+/// Returns a line for each remote segment that `plan` does not take whole, unless it begins before
+/// the plan's first offset and has not been truncated.
+fn notes_on_partial_segments(keys: &[SegmentKey], plan: &Plan) -> Vec<String> {
+    let mut taken_from = vec![None; keys.len()];
+    for part in plan.parts() {
+        taken_from[part.copy] = Some(part.offsets.start);
+    }
+
+    let mut notes = Vec::new();
+    for (((key, copy), end), from) in keys.iter().zip(&plan.copies).zip(&plan.ends).zip(taken_from)
+    {
+        if *end < copy.offsets.end {
+            notes.push(note(
+                key,
+                &format!(
+                    "is left out from offset {end} on: a later leader has truncated these records"
+                ),
+            ));
+        } else if copy.offsets.start >= plan.start && from != Some(copy.offsets.start) {
+            notes.push(note(key, "overlaps with another: each offset is taken once"));
+        }
+    }
+    notes
 }
 
 /// Reads the offsets, the leader epochs and the size of a remote segment.

@@ -1,4 +1,10 @@
 //! `cluster-mirrors --switch` and `--unfence`. `plan` checks a new switch, and `operations::switch` runs it.
+//!
+//! A *switch* moves the writes from a source cluster to the destination that mirrors it over a *link*.
+//! It *fences* the source's topics, so that they refuse writes, waits for the last records, lets the
+//! destination take writes, and creates a *reverse link* over which the source mirrors the destination.
+//! It can be taken back until the destination has *decided* to take over. Without `--execute` a command
+//! only says what it would do.
 
 mod plan;
 
@@ -32,7 +38,7 @@ fn tell(line: &str) {
 }
 
 /// Prints the outcome of a command that has no plan.
-fn end(parsed: &Parsed, state: &str, text: &str) -> Result<i32, Failure> {
+fn print_outcome(parsed: &Parsed, state: &str, text: &str) -> Result<i32, Failure> {
     print(parsed, &json!({"state": state}), text);
     Ok(0)
 }
@@ -61,6 +67,8 @@ pub(super) async fn switch(
             "the cluster {id} is not the source of '{name}', or has this cluster's id"
         )));
     }
+
+    // The names of the topics that would move.
     topics.retain(|described| described.mirror.phase != Phase::Stopped);
     let mut topics = Vec::from_iter(topics.into_iter().map(|described| described.topic));
     topics.sort_unstable();
@@ -75,11 +83,12 @@ pub(super) async fn switch(
         Standing::Cancelled(_) => {
             return Err(Failure::new("the last switch is only half taken back: add --cancel"));
         }
+        // No mirror is left to switch, because an earlier run has finished.
         Standing::Idle(_)
             if topics.is_empty()
                 && sides.of_destination().is_some_and(|switch| switch.stage == Stage::Serving) =>
         {
-            return end(
+            return print_outcome(
                 parsed,
                 "switched",
                 "The switch is finished: this cluster takes the writes.\n",
@@ -92,6 +101,8 @@ pub(super) async fn switch(
         Standing::Decided(current) => (current, true),
     };
 
+    // The command must name the same link and topics as the switch. After the decision the topics are
+    // not compared, since their mirrors may have stopped.
     if current.link != name || (!is_decided && current.terms.topics != switch::checksum_of(&topics))
     {
         return Err(Failure::new(
@@ -111,14 +122,15 @@ async fn resume(
     topics: Vec<String>,
 ) -> Result<i32, Failure> {
     if !parsed.has("execute") {
-        let back = match current.stage {
+        let taking_back = match current.stage {
             Stage::Awaiting => "--cancel --execute takes it back",
             _ => "It cannot be taken back any more",
         };
-        let text = format!("A switch is under way. --execute finishes it. {back}.\n");
-        return end(parsed, "unfinished", &text);
+        let text = format!("A switch is under way. --execute finishes it. {taking_back}.\n");
+        return print_outcome(parsed, "unfinished", &text);
     }
 
+    // The source has stored the name of the reverse link, unless the switch has not reached it yet.
     let reverse_link = match sides.of_source().filter(|switch| switch.serial == current.serial) {
         Some(at_source) => at_source.link.clone(),
         None => plan::await_reverse_link(source, sides).await?,
@@ -147,11 +159,11 @@ async fn begin(
     let plan = Box::pin(plan::make(parsed, source, cluster, sides, link, serial, topics)).await?;
     let is_refused = plan.report.findings.with_level(Level::Obstacle).next().is_some();
     if is_refused || !parsed.has("execute") {
-        let last = if is_refused { "Nothing has changed.\n" } else { DRY };
+        let closing_line = if is_refused { "Nothing has changed.\n" } else { DRY };
         print(
             parsed,
             &json!({"state": "planned", "plan": plan.report.json()}),
-            &(plan.report.text() + last),
+            &(plan.report.text() + closing_line),
         );
         return Ok(if is_refused { FAILED } else { 0 });
     }
@@ -166,7 +178,8 @@ async fn begin(
     execute(parsed, source, cluster, &plan.order).await
 }
 
-/// Runs the switch, waits for the reversed mirror, and prints the result.
+/// Runs the switch that `order` describes, waits until the source mirrors the destination `cluster`,
+/// and prints for how long writes were refused.
 async fn execute(
     parsed: &Parsed,
     source: &mut Cluster,
@@ -186,16 +199,16 @@ async fn execute(
         )),
     })?;
 
-    let refused = switcher.refused_for;
+    let refused_for = switcher.refused_for;
     await_reversal(source, &order.reverse_link).await;
-    let pause =
-        refused.map(|time| format!(" Writes were refused for {:.1} s.", time.as_secs_f64()));
+    let pause_text =
+        refused_for.map(|time| format!(" Writes were refused for {:.1} s.", time.as_secs_f64()));
     let json = json!({
         "state": "switched",
-        "refused_ms": refused.map(|time| time.as_millis() as u64),
+        "refused_ms": refused_for.map(|time| time.as_millis() as u64),
         "reverse_mirror": order.reverse_link,
     });
-    print(parsed, &json, &format!("Switched.{}\n", pause.unwrap_or_default()));
+    print(parsed, &json, &format!("Switched.{}\n", pause_text.unwrap_or_default()));
     Ok(0)
 }
 
@@ -233,35 +246,49 @@ fn reversal_problem(topics: &[Described], link: &str) -> Option<String> {
     None
 }
 
-/// Takes the switch back, if the destination has not decided to open yet.
+/// Takes the switch back, unless the destination `cluster` has decided to take over.
 async fn cancel(
     parsed: &Parsed,
     source: &mut Cluster,
     cluster: &mut Cluster,
     sides: &Sides,
 ) -> Result<i32, Failure> {
-    let too_late = || {
-        Failure::new(
-            "this cluster has taken over: finish the switch without --cancel, and then switch back",
-        )
-    };
     let serial = match sides.of_destination().map(|switch| (switch.stage, switch.serial)) {
         Some((Stage::Awaiting | Stage::Cancelled, serial)) => serial,
         Some((Stage::Opening | Stage::Serving, _)) => return Err(too_late()),
-        _ => return end(parsed, "idle", "No switch is under way.\n"),
+        _ => return print_outcome(parsed, "idle", "No switch is under way.\n"),
     };
 
     if !parsed.has("execute") {
-        return end(parsed, "unfinished", &format!("The switch can be taken back.\n{DRY}"));
+        return print_outcome(
+            parsed,
+            "unfinished",
+            &format!("The switch can be taken back.\n{DRY}"),
+        );
     }
-    if Box::pin(Switcher::new(source, cluster, &tell).cancel(serial)).await.map_err(Failure::new)? {
-        end(parsed, "cancelled", "The switch is taken back: the source takes writes as before.\n")
+
+    let mut switcher = Switcher::new(source, cluster, &tell);
+    let is_cancelled = Box::pin(switcher.cancel(serial)).await.map_err(Failure::new)?;
+    if is_cancelled {
+        print_outcome(
+            parsed,
+            "cancelled",
+            "The switch is taken back: the source takes writes as before.\n",
+        )
     } else {
         Err(too_late())
     }
 }
 
-/// Runs `--unfence`: prints what it would lift, and with `--execute` lifts it.
+fn too_late() -> Failure {
+    Failure::new(
+        "this cluster has taken over: finish the switch without --cancel, and then switch back",
+    )
+}
+
+/// Runs `--unfence`, the way out when the other cluster of a switch is gone: lets fenced topics take
+/// writes, stops redirecting clients, and gives up unfinished switches. Without `--execute` it only
+/// prints which of these apply.
 pub(super) async fn unfence(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let side = questions::side(cluster).await?;
     let fenced = list_some(
@@ -274,16 +301,18 @@ pub(super) async fn unfence(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     if let Some(link) = side.moved_to {
         text += &format!("Clients are no longer sent on to the source of '{link}'.\n");
     }
-    let open = side.switches.iter().filter(|(_, switch)| switch.stage.is_under_way());
-    text.extend(open.map(|(peer, _)| format!("The switch with the cluster {peer} is given up.\n")));
+    let unfinished = side.switches.iter().filter(|(_, switch)| switch.stage.is_under_way());
+    text.extend(
+        unfinished.map(|(peer, _)| format!("The switch with the cluster {peer} is given up.\n")),
+    );
 
     if text.is_empty() {
-        return end(parsed, "idle", "Nothing is fenced, and no client is sent on.\n");
+        return print_outcome(parsed, "idle", "Nothing is fenced, and no client is sent on.\n");
     }
     if !parsed.has("execute") {
         let warning = "The other cluster is not asked. If it takes writes too, the two will have different records.";
-        return end(parsed, "planned", &format!("{text}{warning}\n{DRY}"));
+        return print_outcome(parsed, "planned", &format!("{text}{warning}\n{DRY}"));
     }
     switch::unfence(cluster).await?;
-    end(parsed, "unfenced", &text)
+    print_outcome(parsed, "unfenced", &text)
 }

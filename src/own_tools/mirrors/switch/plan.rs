@@ -1,4 +1,9 @@
 //! The plan of a new switch: its steps, and the findings of `link check` with those that only a switch has.
+//!
+//! A *switch* moves the writes from a source cluster to the destination ("this cluster") that mirrors
+//! it over a *link*. It *fences* the source's topics, so that they refuse writes. If all topics move,
+//! the source also redirects its clients. Then a *reverse link* mirrors the other way. Among the
+//! findings, an *obstacle* prevents the switch, and a *difference* is only reported.
 
 use std::collections::BTreeMap;
 
@@ -38,10 +43,11 @@ pub(super) async fn make(
 ) -> Result<Plan, Failure> {
     // Sync first, so that the check does not find what the next round would mend. If the round
     // fails, the check reports that.
-    let _ = switch::sync(cluster, &link.name, false).await;
-    let (mut findings, is_blind) =
+    let is_last_round = false;
+    let _ = switch::sync(cluster, &link.name, is_last_round).await;
+    let (mut findings, may_hide_obstacles) =
         link::findings(parsed, source, cluster, link, Some(&topics)).await?;
-    if is_blind && !parsed.has("allow-unchecked") {
+    if may_hide_obstacles && !parsed.has("allow-unchecked") {
         findings.obstacle(
             "rights",
             "the check",
@@ -50,6 +56,7 @@ pub(super) async fn make(
         );
     }
 
+    // Clients can be redirected only if no topic stays behind.
     let moves_clients = sides.left_behind(&topics).is_empty();
     let terms = Terms {
         topics: switch::checksum_of(&topics),
@@ -62,6 +69,7 @@ pub(super) async fn make(
             .collect(),
     };
 
+    // Use a link of the source that reaches this cluster, or else plan a new one.
     let peers = peers(source).await?;
     let (reverse_link, new_link) = match find_reverse_link(&peers, sides) {
         Some(name) => (name, None),
@@ -72,12 +80,14 @@ pub(super) async fn make(
     };
     let order = Order { serial, link: link.name.clone(), reverse_link, topics, terms };
 
-    let is_chosen = parsed.has("topics") || parsed.has("exclude");
-    judge_topics(&mut findings, sides, &order, is_chosen);
-    if moves_clients || !is_chosen {
+    let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
+    judge_topics(&mut findings, sides, &order, has_selected_topics);
+    // If the user has deliberately left topics behind, no client is redirected.
+    if moves_clients || !has_selected_topics {
         judge_clients(&mut findings, source, cluster, &order.terms).await?;
         judge_group_settings(&mut findings, source, cluster).await?;
     }
+
     let from = source.bootstrap().join(",");
     let to = cluster.bootstrap().join(",");
     let subject = describe_steps(&from, &to, &order, new_link.is_some());
@@ -136,34 +146,38 @@ fn new_link(
 ) -> Result<Link, Failure> {
     let mut new =
         Link { name: parsed.value("profile").unwrap_or("back").to_owned(), ..link.clone() };
+    // Keep what is mirrored, and drop the address and the login.
     new.settings.retain(|key, _| key.starts_with("mirror.") && key != SCHEMAS_TOPIC);
     new.settings.insert(BOOTSTRAP.to_owned(), cluster.bootstrap().join(","));
     new.settings.extend(properties(parsed, "mirror-config")?);
 
-    let place = format!("the source's cluster mirror '{}'", new.name);
+    let subject = format!("the source's cluster mirror '{}'", new.name);
+    // A link of this name may exist already, although none reaches this cluster.
     if let Some(peer) = peers.get(&new.name) {
         let why = peer.clone().err().unwrap_or_else(|| "It leads to another one.".to_owned());
         let next =
             "change it with --alter at the source; its user needs DescribeConfigs on this cluster";
-        findings.obstacle("link", place, format!("it does not reach this cluster: {why}"), next);
+        findings.obstacle("link", subject, format!("it does not reach this cluster: {why}"), next);
     } else if link.protocol() != "PLAINTEXT" && !parsed.has("mirror-config") {
         findings.obstacle(
             "link",
-            place,
+            subject,
             "it does not exist, and needs a login here",
             "give its settings with --mirror-config",
         );
     } else if let Err(why) = new.check() {
-        findings.obstacle("link", place, why, "correct the file of --mirror-config");
+        findings.obstacle("link", subject, why, "correct the file of --mirror-config");
     }
     Ok(new)
 }
 
-/// Adds the findings about which topics move. `is_chosen` says that the user has selected a part.
-fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen: bool) {
-    let left = sides.left_behind(&order.topics);
-    if !left.is_empty() {
-        let (level, next) = if is_chosen {
+/// Adds the findings about which topics move: those that stay behind, those that the source takes no
+/// writes for, and those that cannot be mirrored back. `has_selected_topics` says that the user has
+/// named a part of the topics.
+fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selected_topics: bool) {
+    let left_behind = sides.left_behind(&order.topics);
+    if !left_behind.is_empty() {
+        let (level, next) = if has_selected_topics {
             (
                 Level::Difference,
                 "restart the clients of the moved topics with this cluster's address",
@@ -174,20 +188,17 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
         findings.add(
             level,
             "clients",
-            list_some(left),
+            list_some(left_behind),
             "they stay at the source, so it cannot send its clients on",
             next,
         );
     }
 
-    let takes_writes = |name: &&String| {
-        sides
-            .source
-            .topics
-            .get(*name)
-            .is_some_and(|topic| !topic.is_mirrored && topic.fence.is_none())
-    };
-    let others = list_some(order.topics.iter().filter(|name| !takes_writes(name)));
+    let read_only = order.topics.iter().filter(|name| {
+        let topic = sides.source.topics.get(*name);
+        topic.is_none_or(|topic| topic.is_mirrored || topic.fence.is_some())
+    });
+    let others = list_some(read_only);
     if !others.is_empty() {
         findings.obstacle(
             "topics",
@@ -197,6 +208,8 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
         );
     }
 
+    // After an earlier switch this cluster may redirect its own clients. Only a switch of everything
+    // back over the same link ends that.
     if sides
         .destination
         .moved_to
@@ -212,6 +225,7 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, is_chosen
         );
     }
 
+    // A topic in object storage at the source cannot become a mirror there.
     let remote = findings
         .with_level(Level::Difference)
         .filter(|finding| finding.kind == "remote-storage")
@@ -233,6 +247,8 @@ async fn judge_clients(
     cluster: &mut Cluster,
     terms: &Terms,
 ) -> Result<(), Failure> {
+    // Ask the source how its connected clients have logged in, and the destination whether it would
+    // admit them. The clients of `--keep-listener` are not redirected.
     let at_source = ask_all(source, &LoginsQuestion).await;
     let mut logins = at_source.joined.logins;
     logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
@@ -254,20 +270,18 @@ async fn judge_clients(
         );
     }
 
+    // The empty list asks for the transactions of all producer ids.
     let source_producers = of_producers(source, Vec::new()).await?;
     let destination_producers = of_producers(cluster, Vec::new()).await?;
-    let is_shared = |id, transactional_id: &String| {
-        source_producers
-            .get(id)
-            .is_some_and(|(_, other)| other.transactional_id != *transactional_id)
-    };
-    let shared = list_some(
-        destination_producers
-            .iter()
-            .map(|(id, (_, state))| (id, &state.transactional_id))
-            .filter(|&(id, transactional_id)| is_shared(id, transactional_id))
-            .map(|(_, transactional_id)| transactional_id),
-    );
+    let mut colliding = Vec::new();
+    for (producer_id, (_, at_destination)) in &destination_producers {
+        if let Some((_, at_source)) = source_producers.get(producer_id)
+            && at_source.transactional_id != at_destination.transactional_id
+        {
+            colliding.push(&at_destination.transactional_id);
+        }
+    }
+    let shared = list_some(colliding);
     if !shared.is_empty() {
         let cause = "these transactional ids are older than the link, and share their producer ids with some of the source";
         findings.obstacle(
@@ -301,14 +315,16 @@ async fn judge_group_settings(
         let at_source =
             settings::describe(source, GROUP, &group, Scope::All).await.map_err(link::at_source)?;
         let at_destination = settings::describe(cluster, GROUP, &group, Scope::All).await?;
-        for setting in at_source
+
+        // The other settings are defaults of the brokers.
+        let group_settings = at_source
             .into_iter()
-            .filter(|config| config.config_source == ConfigSource::Group.code())
-        {
-            if !at_destination
+            .filter(|config| config.config_source == ConfigSource::Group.code());
+        for setting in group_settings {
+            let is_in_both = at_destination
                 .iter()
-                .any(|config| config.name == setting.name && config.value == setting.value)
-            {
+                .any(|config| config.name == setting.name && config.value == setting.value);
+            if !is_in_both {
                 let cause = format!(
                     "only the source has {}={}",
                     setting.name,

@@ -21,7 +21,8 @@ pub(crate) struct CommandLine {
 }
 
 impl CommandLine {
-    /// Reads `arguments`, which begin with the program. Java takes further options from `variables`.
+    /// Parses the `arguments` of a process that may be Kafka or Vltava, beginning with the program.
+    /// `variables` is its environment, from which Java takes further options.
     pub(crate) fn new(arguments: &[String], variables: &BTreeMap<String, String>) -> Self {
         let program =
             arguments.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
@@ -37,6 +38,7 @@ impl CommandLine {
         // classes, so fall back to the first `.properties` argument.
         let begin = match main {
             Some(index) => Some(index + 1),
+            // Skip the program and its sub-command.
             None if has_server_command => Some(2),
             None => arguments
                 .iter()
@@ -48,6 +50,8 @@ impl CommandLine {
             Self { is_vltava, is_node: main.is_some() || has_server_command, ..Self::default() };
         let mut node_arguments = node_arguments.iter();
         while let Some(argument) = node_arguments.next() {
+            // An override is `--override NAME=VALUE` or `--override=NAME=VALUE`. The first argument
+            // that is no option names the file.
             let pair = match argument.strip_prefix("--override") {
                 Some("") => node_arguments.next().map(String::as_str),
                 Some(rest) => rest.strip_prefix('='),

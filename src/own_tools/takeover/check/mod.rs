@@ -1,5 +1,7 @@
 //! `vltava takeover check`: says before a node is stopped what will not work in its place, what will be different, and
 //! how long it takes.
+//! In a takeover Vltava replaces Kafka on a node, with the same files, or with `--back` the reverse.
+//!
 //!
 //! `look` collects facts from files, the node's process and the cluster. `judge` turns them into findings, and is pure.
 //! `settings` does both for the configuration, because each invalid setting must be removed before the next one shows.
@@ -73,8 +75,9 @@ pub(super) fn run(args: &[String]) -> i32 {
     command::execute(&TOOL, args, check)
 }
 
-/// The obstacles that the running cluster alone shows, a line each. The state of its replicas is left to the caller,
-/// which can wait for them.
+/// Returns a line for each obstacle to a takeover that the running cluster alone shows. `back` means
+/// that Kafka is to replace Vltava. The state of the replicas is left to the caller, which can wait
+/// for them.
 pub(super) async fn obstacles_of_cluster(
     cluster: &mut Cluster,
     back: bool,
@@ -108,12 +111,16 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     let file = parse_file(parsed)?;
     let way = parse_way(parsed)?;
     let named = named_cluster(parsed)?;
+
+    // The settings and the running process. Without a valid configuration, the steps below that need
+    // one are skipped.
     let mut findings = Findings::default();
     let written = settings::Written::read(&file, parsed.values("override"))?;
     let process = look::process::find(parse_pid(parsed)?, &file, &written.log_dirs())?;
     let user = look::user::find(parsed.value("user"), process.as_ref())?;
     let mut loaded = settings::load(&written, process.as_ref(), way, &mut findings);
 
+    // The directories and the machine.
     let mut node = Node::default();
     if let Some(config) = &loaded.config {
         node = Node::read(config, way, parsed.has("all-records"), &mut findings);
@@ -123,9 +130,11 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
         let machine = look::host::look(config, &loaded.files, &node.dirs, process.as_ref(), &user);
         judge::host::judge(config, &machine, process.as_ref(), &user, way, &mut findings);
     }
+    // A running node holds a lock on its directories.
     let is_locked = node.dirs.iter().any(|dir| dir.is_locked);
     judge::process::judge(process.as_ref(), is_locked, &loaded, way, &mut findings);
 
+    // The cluster.
     let mut has_answered = true;
     if parsed.has("offline") {
         findings.unchecked("cluster", "the cluster", "it was not contacted", "leave out --offline");

@@ -46,6 +46,10 @@ pub(crate) struct Finding {
     pub(crate) next: String,
 }
 
+fn finding_json(finding: &Finding) -> Value {
+    json!({"kind": finding.kind, "place": finding.place, "cause": finding.cause, "next": finding.next})
+}
+
 /// The findings so far, each once.
 #[derive(Debug, Default)]
 pub(crate) struct Findings(Vec<Finding>);
@@ -131,11 +135,10 @@ impl Report {
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}\n\n", self.subject);
         for level in Level::ALL {
-            let before = text.len();
             for Finding { place, cause, next, .. } in self.findings.with_level(level) {
                 text.push_str(&format!("{}: {place}: {cause}\n  next: {next}\n", level.name()));
             }
-            if text.len() > before {
+            if self.findings.with_level(level).next().is_some() {
                 text.push('\n');
             }
         }
@@ -155,7 +158,6 @@ impl Report {
     }
 
     pub(crate) fn json(&self) -> Value {
-        let finding_json = |finding: &Finding| json!({"kind": finding.kind, "place": finding.place, "cause": finding.cause, "next": finding.next});
         let [obstacles, differences, unchecked] = Level::ALL
             .map(|level| self.findings.with_level(level).map(finding_json).collect::<Vec<_>>());
         json!({

@@ -1,5 +1,9 @@
 //! Loads the configuration as `vltava server` does, but continues after each mistake: the setting is reported and
 //! removed. Settings that only the running node has, by its arguments or its environment, are reported and added.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -95,10 +99,12 @@ pub(crate) struct Loaded {
 }
 
 fn own_variables() -> Settings {
-    let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-        Some((name.into_string().ok()?, value.into_string().ok()?))
-    };
-    std::env::vars_os().filter_map(text).collect_map()
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.into_string().ok()?;
+        let value = value.into_string().ok()?;
+        Some((name, value))
+    });
+    variables.collect_map()
 }
 
 /// Loads the configuration, and reports each mistake in it. `process` is the running node, if it was
@@ -110,8 +116,8 @@ pub(crate) fn load(
     findings: &mut Findings,
 ) -> Loaded {
     let mut sources = written.sources(own_variables());
-    let place = written.path.display();
-    for (name, value) in keys::check_encoding(&written.bytes, &place, way, findings) {
+    let file = written.path.display();
+    for (name, value) in keys::check_encoding(&written.bytes, &file, way, findings) {
         // Use Kafka's reading of the paths: that is where the running node has created the directories.
         if way == Way::In && DIRECTORIES.contains(&name.as_str()) {
             sources.overrides.insert(0, format!("{name}={value}"));
@@ -130,24 +136,26 @@ pub(crate) fn load(
         return unloaded(Loaded::default(), findings);
     };
     if way == Way::In && strimzi::is_from_operator(&settings) {
-        // The image adds this setting itself.
+        // Under Strimzi's operator, Vltava's image adds the listener for metrics itself.
         let node_variables = process.and_then(|process| process.variables.clone());
         let metrics =
             strimzi::metrics_listener(&settings, &node_variables.unwrap_or_else(own_variables));
-        settings.extend(metrics.map(|(name, address)| (name.to_owned(), address)));
+        if let Some((name, address)) = metrics {
+            settings.insert(name.to_owned(), address);
+        }
     }
-    anchor_paths(&mut settings, process, way, findings);
+    make_paths_absolute(&mut settings, process, way, findings);
 
     let mut loaded = Loaded { settings: settings.clone(), ..Loaded::default() };
     if way != Way::In {
         back::check_file(&written.settings, findings);
     }
-    let Some(config) = keys::build_config(&mut settings, &place, way, findings) else {
+    let Some(config) = keys::build_config(&mut settings, &file, way, findings) else {
         return unloaded(loaded, findings);
     };
 
     match way {
-        Way::In => keys::warnings(config.warnings(), &place, findings),
+        Way::In => keys::warnings(config.warnings(), &file, findings),
         Way::Back(_) => {
             back::check_config(&config, &protection::keys_in_pem(&config), findings);
             for name in protection::key_folders(&config) {
@@ -161,9 +169,11 @@ pub(crate) fn load(
             }
         }
     }
+
+    // Load certificates and logins as the running Kafka does, whose JVM options may name files.
     let config = match process {
         Some(process) if way == Way::In => {
-            with_switches(config, process, &mut loaded.missing_switches)
+            with_system_properties(config, process, &mut loaded.missing_switches)
         }
         _ => config,
     };
@@ -191,7 +201,8 @@ fn unloaded(loaded: Loaded, findings: &mut Findings) -> Loaded {
     loaded
 }
 
-/// Adds the dynamic settings of the node's metadata log, and checks the certificates and logins among them.
+/// Adds the dynamic settings in the node's metadata `image` to the `loaded` configuration. Reports those
+/// that Vltava would refuse, and checks the certificates and logins among them.
 pub(crate) fn add_dynamic(
     loaded: &mut Loaded,
     image: Option<&Image>,
@@ -199,10 +210,10 @@ pub(crate) fn add_dynamic(
     findings: &mut Findings,
 ) {
     let (Some(config), Some(image)) = (&loaded.config, image) else { return };
-    let dynamic_settings =
-        |name: &str| image.configs.get(ResourceType::BROKER, name).map(|map| &**map);
-    let overlay =
-        Overlay::new(dynamic_settings(""), dynamic_settings(&config.node_id().to_string()));
+    // The empty name has the defaults of all brokers.
+    let [cluster_wide, of_node] = ["", &config.node_id().to_string()]
+        .map(|name| image.configs.get(ResourceType::BROKER, name).map(|map| &**map));
+    let overlay = Overlay::new(cluster_wide, of_node);
     let (changed, refused) = config.with_valid_changes(overlay.clone());
     if way == Way::In {
         for line in refused {
@@ -215,6 +226,7 @@ pub(crate) fn add_dynamic(
             );
         }
     }
+
     if !changed.dynamic_protection().is_empty() {
         keys::check_protection(&protection::look(&changed), way, findings);
     }
@@ -275,6 +287,7 @@ fn resolve(
             }
         };
         findings.obstacle("provider", &name, why, next);
+        // Blank the setting out, so that the next round gets past its reference.
         sources.overrides.push(format!("{name}="));
         left_out.push(name);
     }
@@ -302,20 +315,26 @@ fn compare_files(written: &Written, process: &Process, findings: &mut Findings) 
     keys::compare_copy(&running, &checked, &path.display(), findings);
 }
 
-/// Finds the settings that Vltava takes from the environment of the running node. Kafka takes none.
+/// Reports the settings that Vltava would take from the environment of the running node, and that the
+/// file lacks or has with another value. Kafka takes no settings from variables.
 fn compare_environments(written: &Written, process: &Process, way: Way, findings: &mut Findings) {
     let Some(variables) = &process.variables else { return };
     let Ok((with_variables, _)) = written.sources(variables.clone()).settings() else { return };
-    let is_changed = |(name, value): &(&String, &String)| {
+
+    // A value with a reference differs from the file's in any case.
+    let changed = with_variables.iter().filter(|(name, value)| {
         written
             .settings
             .get(*name)
             .is_none_or(|in_file| in_file != *value && !in_file.contains("${"))
-    };
-    let names: Vec<_> = with_variables.iter().filter(is_changed).map(|(name, _)| name).collect();
+    });
+    let names: Vec<_> = changed.map(|(name, _)| name).collect();
+    if names.is_empty() {
+        return;
+    }
+
     let place = format!("the environment of process {}", process.pid);
     match way {
-        _ if names.is_empty() => {}
         Way::In => {
             let cause = format!(
                 "Kafka ignores variables that Vltava would take as settings: {}",
@@ -335,8 +354,9 @@ fn compare_environments(written: &Written, process: &Process, way: Way, findings
     }
 }
 
-/// Makes relative paths mean what they mean to the running node.
-fn anchor_paths(
+/// Resolves relative paths in `settings` against the working directory of the running node, and reports
+/// each as an obstacle. Does nothing if this check runs in the same directory.
+fn make_paths_absolute(
     settings: &mut Settings,
     process: Option<&Process>,
     way: Way,
@@ -348,6 +368,7 @@ fn anchor_paths(
     if std::env::current_dir().is_ok_and(|directory| directory == *node_directory) {
         return;
     }
+
     for (name, value) in settings.iter_mut() {
         let paths = parse_list(value);
         let is_path = DIRECTORIES.contains(&name.as_str()) || name.ends_with(".location");
@@ -367,7 +388,7 @@ fn anchor_paths(
 
 /// Returns the configuration as it would be with the system properties of the running Kafka. Those
 /// that Vltava needs, and that this check lacks, are added to `missing`.
-fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> Config {
+fn with_system_properties(config: Config, process: &Process, missing: &mut Settings) -> Config {
     let mut settings = config.originals().clone();
     let protocols: Vec<_> = config
         .listeners()
@@ -379,9 +400,11 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
     let has_tls = protocols.iter().any(|protocol| protocol.has_tls());
 
     for (name, value) in process.line.switches() {
+        // A stand-in is a setting that has the same effect as the system property.
         let stand_in = STAND_INS.iter().find(|(switch, _)| *switch == name).map(|(_, key)| *key);
         let is_given =
             java_switch(name).is_some() || stand_in.is_some_and(|key| settings.contains_key(key));
+        // All these properties are for logins or for TLS.
         let is_used = has_logins || (has_tls && name.starts_with("javax.net.ssl."));
         if switch_effect(name) != SwitchEffect::Read || is_given || !is_used {
             continue;
@@ -394,7 +417,9 @@ fn with_switches(config: Config, process: &Process, missing: &mut Settings) -> C
             }
             _ => value.to_owned(),
         };
-        settings.extend(stand_in.map(|key| (key.to_owned(), value.clone())));
+        if let Some(key) = stand_in {
+            settings.insert(key.to_owned(), value.clone());
+        }
         missing.insert(name.to_owned(), value);
     }
 
@@ -421,11 +446,10 @@ fn files(written: &Written, settings: &Settings) -> BTreeSet<PathBuf> {
 
 /// The files that the settings name: key stores, JAAS files, keytabs and the like.
 fn named_files(settings: &Settings) -> BTreeSet<PathBuf> {
-    let is_file = |name: &str| {
-        name.ends_with(".location") || name == JAAS_FILE || name == "java.security.krb5.conf"
-    };
-    let lists =
-        settings.iter().filter(|(name, _)| is_file(name)).flat_map(|(_, list)| parse_list(list));
+    let file_settings = settings.iter().filter(|(name, _)| {
+        name.ends_with(".location") || *name == JAAS_FILE || *name == "java.security.krb5.conf"
+    });
+    let lists = file_settings.flat_map(|(_, list)| parse_list(list));
     let mut files: BTreeSet<PathBuf> = lists.map(PathBuf::from).collect();
 
     let jaas_file = java_switch(JAAS_FILE).or_else(|| settings.get(JAAS_FILE).cloned());

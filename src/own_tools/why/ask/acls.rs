@@ -37,6 +37,7 @@ pub(in crate::why) async fn acl(
     let names = member_of.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let groups = Groups::new(names).map_err(Failure::misread)?;
 
+    // Read the authorizer's settings from the first broker.
     let id = cluster.node_ids().await?.first().copied().unwrap_or_default();
     let configured = settings::values(
         cluster,
@@ -53,13 +54,14 @@ pub(in crate::why) async fn acl(
         .map(str::to_owned)
         .collect();
 
-    let is_wanted = |event: &Event| {
+    // Recall the changes of ACLs for this resource or principal.
+    let events = recall(cluster, vec![Question::default()], |event: &Event| {
         let is_of_resource = event.group == name || event.topics.contains_key(&name);
         let mut words = event.text.split([' ', ',']);
         event.kind == Kind::Access
             && (is_of_resource || words.any(|word| word == principal || word == "User:*"))
-    };
-    let events = recall(cluster, vec![Question::default()], is_wanted).await;
+    })
+    .await;
 
     let facts = Facts {
         principal: principal.to_owned(),
@@ -72,6 +74,7 @@ pub(in crate::why) async fn acl(
         allows_everyone: value(ALLOW_EVERYONE) == "true",
         has_groups: value(HAS_GROUPS).trim().eq_ignore_ascii_case("true"),
         groups,
+        // A broker lists a setting that it keeps secret without a value.
         hides: [SUPER_USERS, ALLOW_EVERYONE]
             .into_iter()
             .filter(|key| configured.get(*key).is_some_and(Option::is_none))

@@ -35,7 +35,8 @@ enum Event {
     Epoch,
 }
 
-/// The generations since a time, the oldest first.
+/// Reads the group's partition of `__consumer_offsets` from the time `since` on, and returns the
+/// members of each generation, the oldest first. Reads at most the last [`RECORDS_MAX`] records.
 pub(super) async fn read(
     cluster: &mut Cluster,
     group: &Group,
@@ -43,9 +44,11 @@ pub(super) async fn read(
 ) -> Result<Vec<Generation>, ClientError> {
     let answer = cluster.metadata(Some(&[OFFSETS_TOPIC.to_owned()]), false).await?;
     let partitions = answer.topics.first().map_or(0, |topic| topic.partitions.len());
-    let place = TopicPartition::new(OFFSETS_TOPIC, partition_for(&group.name, partitions));
-    let end = list_offset(cluster, &place, LATEST, 0).await?;
-    let mut next = match list_offset(cluster, &place, since, 0).await? {
+    let partition = TopicPartition::new(OFFSETS_TOPIC, partition_for(&group.name, partitions));
+
+    let read_uncommitted = 0;
+    let end = list_offset(cluster, &partition, LATEST, read_uncommitted).await?;
+    let mut next = match list_offset(cluster, &partition, since, read_uncommitted).await? {
         // The partition has no record at or after `since`.
         -1 => end,
         first => first.max(end - RECORDS_MAX),
@@ -53,14 +56,17 @@ pub(super) async fn read(
 
     let mut events = Vec::new();
     while next < end {
-        let bytes = fetch(cluster, &place, next, FETCH_BYTES).await?;
-        let chunk = Chunk::new(place.clone(), next, bytes);
+        let bytes = fetch(cluster, &partition, next, FETCH_BYTES).await?;
+        let chunk = Chunk::new(partition.clone(), next, bytes);
         let after = chunk.records(|_, record| {
             let key = record.key.map(Bytes::copy_from_slice).unwrap_or_default();
             let value = record.value.map(Bytes::copy_from_slice);
-            events.extend(event(&group.name, key, value).map(|event| (record.timestamp, event)));
+            if let Some(event) = event(&group.name, key, value) {
+                events.push((record.timestamp, event));
+            }
             ControlFlow::Continue(())
         })?;
+        // The fetch has brought nothing new.
         if after <= next {
             break;
         }
@@ -93,12 +99,15 @@ pub(super) async fn fetch(
     Ok(fetched.records.unwrap_or_default())
 }
 
-/// The change that a record makes to a group. Records of other groups, and those of later versions, make none.
+/// Decodes a record of `__consumer_offsets` into the change that it makes to `group`. Returns `None` for
+/// committed offsets, for records of other groups, and for versions that are not known.
 fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
     let key = GroupKey::decode(key).ok()?;
     let kind = key.key();
     let value = value.map(|value| GroupValue::decode(kind, value)).transpose().ok()?;
+
     match (key, value) {
+        // The classic protocol writes all members with each generation.
         (GroupKey::GroupMetadata(key), Some(GroupValue::GroupMetadata(value)))
             if key.group == group =>
         {
@@ -112,6 +121,7 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
             });
             Some(Event::Generation(members.collect_map()))
         }
+        // The consumer protocol (KIP-848) writes the epoch and each member separately.
         (GroupKey::ConsumerGroupMetadata(key), Some(_)) if key.group_id == group => {
             Some(Event::Epoch)
         }
@@ -125,6 +135,7 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
                     };
                     Event::Joined(key.member_id, client)
                 }
+                // A tombstone.
                 _ => Event::Left(key.member_id),
             })
         }
@@ -132,8 +143,9 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
     }
 }
 
-/// Reconstructs the members of each generation. Before the first record, a consumer group had the present members and
-/// those that leave without having joined.
+/// Reconstructs the members of each generation from the `events`, the oldest first. `present` are the
+/// group's members now. Before the first event, a group of the consumer protocol is taken to have had
+/// these, without those that join later, and with those that leave.
 fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) -> Vec<Generation> {
     // Go back through the events to find the members at the start, and then forward again.
     let mut members = present;

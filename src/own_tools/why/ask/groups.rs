@@ -15,7 +15,8 @@ use vltava_protocol::events::{Kind, Question};
 /// The shortest watch: by default, consumers commit and send heartbeats at least every five seconds.
 const WATCH: Duration = Duration::from_secs(6);
 
-/// Answers `why group` from the group's state and its latest generations. A rebalance has `time` to end.
+/// Answers `why group` from the consumer group's state and its latest generations. If the group is
+/// rebalancing, it first waits up to `time` for that to end.
 pub(in crate::why) async fn group(
     cluster: &mut Cluster,
     name: &str,
@@ -31,6 +32,7 @@ pub(in crate::why) async fn group(
     }
 
     let now = Clock::System.now();
+    // The answer does without the generations if `__consumer_offsets` cannot be read.
     let generations = generations::read(cluster, &described, now - WINDOW_MS).await.ok();
     let node_events =
         recall(cluster, vec![Question::default()], |event| event.kind == Kind::Node).await;

@@ -32,20 +32,20 @@ pub(super) async fn lso(
     let usual_ms = usual
         .map_or(TRANSACTION_USUAL_MS, |time| time.as_millis().try_into().unwrap_or(Millis::MAX));
     let answer = why::lso(cluster, &place, usual_ms).await?;
-    let is_wanted = |event: &Event| {
+    let events = recall(cluster, vec![topic_question(&place)], |event| {
         matches!(event.kind, Kind::Data | Kind::Leader | Kind::Condition) && concerns(event, &place)
-    };
-    Ok(answer.after(&recall(cluster, vec![topic_question(&place)], is_wanted).await))
+    });
+    Ok(answer.after(&events.await))
 }
 
 /// Answers `why healer`.
 pub(super) async fn healer(cluster: &mut Cluster) -> Result<Answer, Failure> {
     let answer = super::healer::answer(&vltava_client::healer::ask(cluster).await?);
-    let is_wanted = |event: &Event| {
+    let events = recall(cluster, vec![Question::default()], |event| {
         matches!(event.kind, Kind::Node | Kind::Reassignment)
             || event.change.as_ref().is_some_and(|change| change.name.starts_with("healer."))
-    };
-    Ok(answer.after(&recall(cluster, vec![Question::default()], is_wanted).await))
+    });
+    Ok(answer.after(&events.await))
 }
 
 fn topic_question(place: &TopicPartition) -> Question {

@@ -53,6 +53,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
     let layout = layout_of(&seen);
     let mut partitions: Vec<_> =
         layout.partitions.iter().filter(|(place, _)| place.topic == subject).collect();
+    // The subject is no topic, so it must be `TOPIC-PARTITION`.
     if partitions.is_empty() {
         let place = place(subject)?;
         let named = layout.partitions.get_key_value(&place);
@@ -62,46 +63,52 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
     let events = history(cluster, &partitions).await;
     let problems = read_problems(cluster, &partitions).await?;
 
+    // Read the end offsets of the replicas that are out of sync, and of their leaders.
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
     let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
-    let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
+    let behind = partitions.iter().flat_map(|(_, partition)| out_of_sync(partition));
     let asked: BTreeSet<NodeId> =
         behind.chain(partitions.iter().filter_map(|(_, partition)| partition.leader)).collect();
+
     let before = ends(cluster, &asked, &places).await;
     let began = Instant::now();
     if !places.is_empty() {
         tokio::time::sleep(PAUSE).await;
     }
-    let now = ends(cluster, &asked, &places).await;
+    let after = ends(cluster, &asked, &places).await;
     let over_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
 
-    let mut lacking = Vec::new();
+    let mut under_replicated = Vec::new();
     for (place, partition) in partitions {
         let mut missing = Vec::new();
-        for id in absent(partition) {
-            let end = now.get(&id).and_then(|ends| ends.get(place)).copied();
+        for id in out_of_sync(partition) {
+            let end = after.get(&id).and_then(|ends| ends.get(place)).copied();
+            let offline = if partition.offline.contains(&id) {
+                Some(offline_cause(id, place, &problems))
+            } else {
+                None
+            };
+            let throttle = throttle(cluster, place, id).await;
+            let lags = lag(&before, place, partition, id).zip(lag(&after, place, partition, id));
+            // The age of the first record that the replica lacks shows since when it is behind.
+            let since_ms = match end {
+                Some(end) if under_replicated.len() < DATED_MAX => age(cluster, place, end).await,
+                _ => None,
+            };
+
             missing.push(Missing {
                 id,
                 serves: layout.serves(id),
                 silence_ms: seen.silence_ms(id),
-                offline: if partition.offline.contains(&id) {
-                    Some(offline_cause(id, place, &problems))
-                } else {
-                    None
-                },
+                offline,
                 is_new: is_new(&seen, place, id),
-                throttle: throttle(cluster, place, id).await,
-                behind: lag(&before, place, partition, id)
-                    .zip(lag(&now, place, partition, id))
-                    .map(|(then, now)| [then, now]),
+                throttle,
+                behind: lags.map(|(earlier, later)| [earlier, later]),
                 over_ms,
-                since_ms: match end {
-                    Some(end) if lacking.len() < DATED_MAX => age(cluster, place, end).await,
-                    _ => None,
-                },
+                since_ms,
             });
         }
-        lacking.push(isr::Facts {
+        under_replicated.push(isr::Facts {
             place: place.clone(),
             replicas: partition.replicas.len(),
             in_sync: partition.in_sync.clone(),
@@ -111,7 +118,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
         });
     }
 
-    let answer = isr::explain(subject, partition_count, &lacking).after(&events);
+    let answer = isr::explain(subject, partition_count, &under_replicated).after(&events);
     Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
 }
 
@@ -133,18 +140,20 @@ async fn history(
     partitions: &[(&TopicPartition, &Partition)],
 ) -> Vec<Event> {
     let brokers =
-        BTreeSet::from_iter(partitions.iter().flat_map(|(_, partition)| absent(partition)));
+        BTreeSet::from_iter(partitions.iter().flat_map(|(_, partition)| out_of_sync(partition)));
     let mut questions = Vec::from_iter(partitions.first().map(|(place, _)| topic_question(place)));
-    questions
-        .extend(brokers.into_iter().map(|id| Question { broker: Some(id), ..Question::default() }));
-    let is_wanted = |event: &Event| match event.kind {
+    for id in brokers {
+        questions.push(Question { broker: Some(id), ..Question::default() });
+    }
+
+    recall(cluster, questions, |event| match event.kind {
         Kind::Node | Kind::Condition => event.group.is_empty(),
         Kind::Leader | Kind::OutOfSync | Kind::InSync | Kind::Reassignment | Kind::Setting => {
             event.topics.is_empty() || partitions.iter().any(|(place, _)| concerns(event, place))
         }
         _ => false,
-    };
-    recall(cluster, questions, is_wanted).await
+    })
+    .await
 }
 
 /// The problems of brokers that concern these partitions, which belong to one topic.
@@ -158,10 +167,11 @@ async fn read_problems(
         partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
         ..Default::default()
     };
-    let has_replica =
-        |id: NodeId| partitions.iter().any(|(_, partition)| partition.replicas.contains(&id));
-    let reported = problems::of_brokers(cluster, vec![topic]).await?;
-    Ok(reported.into_iter().filter(|problem| has_replica(problem.node)).collect())
+    let mut reported = problems::of_brokers(cluster, vec![topic]).await?;
+    reported.retain(|problem| {
+        partitions.iter().any(|(_, partition)| partition.replicas.contains(&problem.node))
+    });
+    Ok(reported)
 }
 
 fn missing(seen: &Seen, subject: &str) -> Failure {
@@ -174,7 +184,7 @@ fn missing(seen: &Seen, subject: &str) -> Failure {
 }
 
 /// The replicas of a partition that are not in sync.
-fn absent(partition: &Partition) -> impl Iterator<Item = NodeId> {
+fn out_of_sync(partition: &Partition) -> impl Iterator<Item = NodeId> {
     partition.replicas.iter().copied().filter(|id| !partition.in_sync.contains(id))
 }
 
@@ -222,7 +232,7 @@ async fn ends(
     ends
 }
 
-/// Answers `why leader` for one partition.
+/// Answers `why leader` for the partition `subject`: which broker leads it, or why none does.
 pub(in crate::why) async fn leader(
     cluster: &mut Cluster,
     subject: &str,
@@ -232,6 +242,7 @@ pub(in crate::why) async fn leader(
     let layout = layout_of(&seen);
     let partition = layout.partitions.get(&place).ok_or_else(|| missing(&seen, subject))?;
 
+    // If the controllers have split into two quorums, no other answer can be trusted.
     let second_quorum = seen
         .quorum
         .iter()
@@ -248,6 +259,8 @@ pub(in crate::why) async fn leader(
 
     let problems = read_problems(cluster, &[(&place, partition)]).await?;
     let events = history(cluster, &[(&place, partition)]).await;
+
+    // The eligible leader replicas (KIP-966) have all committed records, like those in sync.
     let described = describe(cluster, &place).await?;
     let eligible = described
         .as_ref()
@@ -260,21 +273,27 @@ pub(in crate::why) async fn leader(
         .filter(|id| partition.leader.is_none() && layout.serves(**id))
         .copied()
         .collect();
+
+    // A holding is what a broker reports of its replica's log.
     let holdings = holdings(cluster, &asked, &place).await;
     let ends = ends(cluster, &asked, &BTreeSet::from([place.clone()])).await;
 
-    let replica = |id: &NodeId| Replica {
-        id: *id,
-        serves: layout.serves(*id),
-        is_offline: partition.offline.contains(id),
-        is_complete: partition.in_sync.contains(id) || eligible.contains(id),
-        holding: holdings.get(id).copied(),
-        end: ends.get(id).and_then(|ends| ends.get(&place)).copied(),
-    };
+    let mut replicas = Vec::new();
+    for id in &partition.replicas {
+        replicas.push(Replica {
+            id: *id,
+            serves: layout.serves(*id),
+            is_offline: partition.offline.contains(id),
+            is_complete: partition.in_sync.contains(id) || eligible.contains(id),
+            holding: holdings.get(id).copied(),
+            end: ends.get(id).and_then(|ends| ends.get(&place)).copied(),
+        });
+    }
+
     let answer = leader::explain(&leader::Facts {
         leader: partition.leader,
         epoch: partition.epoch,
-        replicas: partition.replicas.iter().map(replica).collect(),
+        replicas,
         has_controller: !seen.lacks_controller(),
         problems: problems.clone(),
         place,
@@ -304,7 +323,8 @@ async fn holdings(
     holdings
 }
 
-/// The partition with its eligible leaders; none if the brokers are too old to report those.
+/// Describes one partition with its eligible leader replicas. Returns `None` if the brokers are too old
+/// to report those.
 async fn describe(
     cluster: &mut Cluster,
     place: &TopicPartition,
@@ -313,6 +333,8 @@ async fn describe(
     if !node.supports(ApiKey::DescribeTopicPartitions) {
         return Ok(None);
     }
+
+    // The request names only topics, so page to the partition with a cursor.
     let topic = TopicRequest { name: place.topic.clone(), ..Default::default() };
     let request = DescribeTopicPartitionsRequest {
         topics: vec![topic],

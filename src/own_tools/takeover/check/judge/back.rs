@@ -1,4 +1,8 @@
 //! The rules for going back to Kafka: features and settings that Vltava supports and Kafka does not.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,10 +32,9 @@ pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
         );
     }
 
+    // Vltava resolves these references by itself, whereas Kafka needs a config provider for each.
     let has_providers =
         settings.get("config.providers").is_some_and(|list| !list.trim().is_empty());
-    let has_reference =
-        |value: &str| ["${file:", "${dir:", "${env:"].iter().any(|start| value.contains(start));
     let names: Vec<_> =
         settings.iter().filter(|(_, value)| has_reference(value)).map(|(name, _)| name).collect();
     if !has_providers && !names.is_empty() {
@@ -57,11 +60,17 @@ pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Reports the settings of a broker that only Vltava has. `owner` is appended to the key in the finding.
+fn has_reference(value: &str) -> bool {
+    ["${file:", "${dir:", "${env:"].iter().any(|start| value.contains(start))
+}
+
+/// Reports the settings of a broker that only Vltava has. `owner`, such as " of broker 1", is appended
+/// to the setting's name in the finding.
 fn check_vltava_settings(settings: &Settings, owner: &str, findings: &mut Findings) {
     let has_opa =
         settings.get("authorizer.class.name").is_some_and(|class| class.trim() == OPA_AUTHORIZER);
     for (name, value) in settings.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        // A setting may have the prefix of a listener.
         let key = listener_key(name).unwrap_or(name);
         let (level, cause, next) = match key {
             "ldap.java.naming.provider.url" => (
@@ -79,7 +88,7 @@ fn check_vltava_settings(settings: &Settings, owner: &str, findings: &mut Findin
                 "Kafka's plug-in sends no groups to Open Policy Agent, so a rule that denies a group would not hold",
                 "make the policy independent of principal.groups, then remove it",
             ),
-            // The plug-in reads these, except for the one that is ours.
+            // Kafka's plug-in for Open Policy Agent reads these too, except for the refresh interval.
             _ if key.starts_with("opa.authorizer.") && !key.ends_with(".refresh.interval.ms") => {
                 continue;
             }
@@ -93,6 +102,7 @@ fn check_vltava_settings(settings: &Settings, owner: &str, findings: &mut Findin
                 "Kafka ignores it, and would accept topics and changes that break this rule",
                 "give Kafka's controllers a policy plug-in, or do without one, and remove the rule",
             ),
+            // `OWN` lists the settings that only Vltava has.
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,
@@ -145,10 +155,7 @@ pub(crate) fn check_config(config: &Config, pem: &[(String, String)], findings: 
         );
     }
 
-    let is_traditional = |text: &str| {
-        ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
-    };
-    for (name, _) in pem.iter().filter(|(_, text)| is_traditional(text)) {
+    for (name, _) in pem.iter().filter(|(_, text)| is_traditional_key(text)) {
         findings.obstacle(
             "protection",
             name,
@@ -156,6 +163,11 @@ pub(crate) fn check_config(config: &Config, pem: &[(String, String)], findings: 
             "convert it by `openssl pkcs8 -topk8`",
         );
     }
+}
+
+/// Whether a PEM text has a private key in the form from before PKCS#8.
+fn is_traditional_key(text: &str) -> bool {
+    ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
 }
 
 /// Reports what Kafka cannot use in a log directory: encrypted segments, a journal that is not empty,
@@ -172,10 +184,12 @@ pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
         findings.obstacle("encryption", dir.path.display(), cause, support::ENCRYPTION.remedy);
     }
 
+    // The foreign folders are those that belong to no partition.
     let mut foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
-    let has_journal =
-        foreign.extract_if(.., |name| *name == vltava_log::journal::FOLDER).count() > 0;
-    // A running node empties its journal when it stops.
+    let has_journal = foreign.iter().any(|name| **name == vltava_log::journal::FOLDER);
+    foreign.retain(|name| **name != vltava_log::journal::FOLDER);
+    // The journal is Vltava's write-ahead log. A running node, which has locked the directory, empties
+    // it when it stops.
     if has_journal && !dir.is_locked {
         let cause = "the journal may have acknowledged records that the segments lack";
         findings.obstacle(
@@ -198,30 +212,31 @@ pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
 /// has. The settings in `reported` have their findings already.
 pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut Findings) {
     let knows_groups = has_groups(reported) || facts.files.values().any(has_groups);
-    // ACLs for groups and roles matter only where a node applies them.
+    // ACLs for groups of users and for roles matter only where a node applies them.
     let group_acls: &[_] = if knows_groups { &facts.group_acls } else { &[] };
-    let principals = |is_denial: bool| {
-        let acls = group_acls.iter().filter(|acl| acl.is_group_denial() == is_denial);
-        Vec::from_iter(acls.map(|acl| acl.principal.clone()).collect::<BTreeSet<_>>())
-    };
+    let (denials, grants): (Vec<_>, Vec<_>) =
+        group_acls.iter().partition(|acl| acl.is_group_denial());
+    let [denied, allowed] = [denials, grants]
+        .map(|acls| BTreeSet::from_iter(acls.into_iter().map(|acl| acl.principal.clone())));
+
+    // Each ability is a feature that Kafka lacks. Find the topics, consumer groups or ACLs that use it.
     for ability in support::ALL {
-        let (kind, users) = match ability.usage {
+        let (kind, affected) = match ability.usage {
             Usage::Topic(needs) => ("topic", names_with(&facts.topics, needs)),
             Usage::Group(needs) => ("group", names_with(&facts.groups, needs)),
             Usage::Mirror => ("topic", facts.mirrored.iter().cloned().collect()),
             Usage::Switch => ("topic", facts.fenced.iter().cloned().collect()),
-            Usage::GroupDenial => ("the ACLs of", principals(true)),
-            // Kafka ignores a link, and its topics have the row of mirrors.
+            Usage::GroupDenial => ("the ACLs of", denied.iter().cloned().collect()),
+            // Kafka ignores a link to another cluster, and its topics are reported as mirrors above.
             Usage::Link | Usage::Automatic => continue,
         };
-        if !users.is_empty() {
-            let subject = format!("{kind} {}", list_some(users));
+        if !affected.is_empty() {
+            let subject = format!("{kind} {}", list_some(affected));
             let cause = format!("Kafka {}", ability.harm);
             findings.obstacle(ability.name, subject, cause, ability.remedy);
         }
     }
 
-    let allowed = principals(false);
     if !allowed.is_empty() {
         findings.obstacle(
             support::GROUPS.name,
@@ -248,10 +263,13 @@ pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut F
 
 /// The topics or groups whose settings pass `test`, each with the settings that do.
 fn names_with(by_name: &BTreeMap<String, Settings>, test: fn(&Settings) -> bool) -> Vec<String> {
-    let named = |(name, settings): (&String, &Settings)| {
-        let passing =
-            settings.iter().filter(|&(key, value)| test(&[(key.clone(), value.clone())].into()));
-        format!("{name} ({})", list(passing.map(|(key, _)| key)))
-    };
-    by_name.iter().filter(|(_, settings)| test(settings)).map(named).collect()
+    let mut names = Vec::new();
+    for (name, settings) in by_name.iter().filter(|(_, settings)| test(settings)) {
+        let passing = settings.iter().filter(|&(key, value)| {
+            let alone = Settings::from([(key.clone(), value.clone())]);
+            test(&alone)
+        });
+        names.push(format!("{name} ({})", list(passing.map(|(key, _)| key))));
+    }
+    names
 }

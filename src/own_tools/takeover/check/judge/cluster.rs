@@ -1,4 +1,8 @@
 //! Judges the cluster: the settings of topics and brokers, its disks, its health, and the cost of a node's stop.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,46 +124,46 @@ fn check_remote_storage(config: &Config, findings: &mut Findings) {
 /// Reports the settings of topics that Vltava would not accept: an invalid value is an obstacle, and
 /// an unknown name a difference.
 fn check_topic_settings(facts: &Facts, findings: &mut Findings) {
-    // The topics, by whether the setting is known, and then by the error or the unknown name.
-    let mut wrong: BTreeMap<(bool, String), Vec<&String>> = BTreeMap::new();
+    // The affected topics, by the unknown name and by the error.
+    let mut unknown: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
+    let mut invalid: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (topic, settings) in &facts.topics {
         for (name, value) in settings {
-            if let Err(why) =
-                validate_topic_values(&Settings::from([(name.clone(), value.clone())]))
-            {
-                let is_known = keys::find(TOPIC, name).is_some();
-                wrong
-                    .entry((is_known, if is_known { why } else { name.clone() }))
-                    .or_default()
-                    .push(topic);
+            let alone = Settings::from([(name.clone(), value.clone())]);
+            let Err(why) = validate_topic_values(&alone) else { continue };
+            if keys::find(TOPIC, name).is_some() {
+                invalid.entry(why).or_default().push(topic);
+            } else {
+                unknown.entry(name).or_default().push(topic);
             }
         }
     }
 
-    for ((is_known, text), topics) in wrong {
-        let place = format!("topic {}", list_some(topics));
-        if is_known {
-            findings.obstacle(
-                "topic-setting",
-                place,
-                format!("{text}; Vltava would use the default instead"),
-                "correct it with `kafka-configs.sh --alter`",
-            )
-        } else {
-            findings.difference(
-                "topic-setting",
-                place,
-                format!("like Kafka 4.4, Vltava ignores {text}"),
-                "nothing, if you can do without it",
-            )
-        }
+    for (text, topics) in unknown {
+        findings.difference(
+            "topic-setting",
+            format!("topic {}", list_some(topics)),
+            format!("like Kafka 4.4, Vltava ignores {text}"),
+            "nothing, if you can do without it",
+        );
+    }
+    for (text, topics) in invalid {
+        findings.obstacle(
+            "topic-setting",
+            format!("topic {}", list_some(topics)),
+            format!("{text}; Vltava would use the default instead"),
+            "correct it with `kafka-configs.sh --alter`",
+        );
     }
 }
 
-/// Reports the dynamic settings of brokers that Vltava would ignore, and the plug-ins in their files.
+/// Reports the dynamic settings of brokers that Vltava would ignore, and the Java plug-ins in their
+/// files. The plug-ins in `reported` have their findings already.
 fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Findings) {
     for (id, settings) in &facts.dynamic {
-        let valid = still_valid(settings.clone(), id.is_some());
+        // Without a broker's id, these are the cluster-wide defaults.
+        let is_per_broker = id.is_some();
+        let valid = still_valid(settings.clone(), is_per_broker);
         for (name, value) in settings {
             let place = format!("{name} of {}", brokers(*id));
             let classes = plug_ins(name, value);
@@ -186,6 +190,7 @@ fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Find
         }
     }
 
+    // The brokers that have each plug-in, by the setting that names it.
     let mut in_files: BTreeMap<(&String, PlugIn), Vec<NodeId>> = BTreeMap::new();
     for (id, settings) in &facts.files {
         for (name, value) in settings {
@@ -234,6 +239,7 @@ pub(crate) fn judge_node(
         let cause = format!(
             "the brokers belong to the cluster {of_brokers}, and the node's directories to {of_dirs}"
         );
+        // Nothing else can be compared with another cluster.
         return findings.obstacle(
             "cluster-id",
             "the cluster",
@@ -280,6 +286,7 @@ pub(crate) fn judge_node(
 
 /// Reports the unset settings whose default differs in the running release.
 fn check_defaults(running: &Settings, config: &Config, findings: &mut Findings) {
+    // `running` has the defaults that the running node reports.
     let changed = |(name, text): (&String, &String)| {
         let key = keys::find_setting(name)
             .filter(|key| !key.is_internal() && keys::effect(name) == Effect::Full)?;
@@ -299,7 +306,8 @@ fn check_defaults(running: &Settings, config: &Config, findings: &mut Findings) 
     }
 }
 
-/// Judges the cluster's health. `has_rights` is false if the cluster has refused other requests.
+/// Reports a missing active controller, nodes that are away, and partitions that lack replicas.
+/// `has_rights` is false if the cluster has refused other requests, which may then be the only cause.
 fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
     if layout.voters.is_empty() {
@@ -333,7 +341,7 @@ fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
         .filter(|(_, partition)| {
             partition.leader.is_none() || partition.in_sync.len() < partition.replicas.len()
         })
-        .map(|(place, _)| place)
+        .map(|(name, _)| name)
         .collect();
     if !lacking.is_empty() {
         findings.obstacle(
@@ -351,8 +359,9 @@ fn check_stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
     let mut unwritable = Vec::new();
     for harm in known_harm(layout, id) {
         match harm {
-            Harm::Offline(place) => offline.push(place),
+            Harm::Offline(partition) => offline.push(partition),
             Harm::NoWrites { partition, .. } => unwritable.push(partition),
+            // `known_harm` never returns these.
             Harm::Unknown(_) | Harm::NoReturn(..) => {}
             Harm::NoMajority { voters, .. } => {
                 let level = if voters < 3 { Level::Difference } else { Level::Obstacle };

@@ -1,4 +1,8 @@
 //! Judges the log directories: their identity, their free space, the metadata log and the records.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -40,6 +44,7 @@ pub(crate) fn judge(
     }
 
     check_consistency(dirs, findings);
+    // The future replicas of moves between this node's directories.
     let arriving: BTreeSet<_> = dirs.iter().flat_map(|dir| dir.arriving.iter().cloned()).collect();
     check_moves(config.node_id(), &arriving, findings);
 
@@ -82,6 +87,7 @@ pub(super) fn check_moves(
 /// Checks that a directory can be read, is formatted for KRaft, and belongs to this node.
 fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     let place = dir.path.display();
+    // A closed directory is one that this user may not read completely.
     if dir.is_closed {
         findings.unchecked("directory", &place, "this user may not read all of it", AS_OWNER);
     }
@@ -109,6 +115,7 @@ fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     }
 
     let Some(properties) = &dir.properties else {
+        // Otherwise there is a finding above that explains it.
         if !dir.is_closed && dir.errors.is_empty() {
             let cause = if dir.volume.is_some() {
                 "it has no meta.properties"
@@ -166,6 +173,7 @@ fn check_free_space(dir: &Dir, volume: Volume, findings: &mut Findings) {
             size(RESERVE_MAX)
         );
         findings.obstacle("disk", place, cause, "free up space");
+    // Less than 2 % counts as low too.
     } else if free < FREE_BYTES_LOW || free < volume.bytes / 50 {
         findings.difference(
             "disk",
@@ -178,10 +186,14 @@ fn check_free_space(dir: &Dir, volume: Volume, findings: &mut Findings) {
 
 /// Checks a node's directories against each other: one cluster id, and no duplicate directory ids or partitions.
 fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
-    let formatted: Vec<_> = dirs
-        .iter()
-        .filter_map(|dir| Some((dir.path.display(), dir.properties.as_ref()?)))
-        .collect();
+    let mut formatted = Vec::new();
+    for dir in dirs {
+        if let Some(properties) = &dir.properties {
+            formatted.push((dir.path.display(), properties));
+        }
+    }
+
+    // Compare each directory's cluster id with that of the first, and its own id with all before it.
     for (index, (place, properties)) in formatted.iter().enumerate() {
         let mut earlier = formatted.iter().take(index);
         if let Some((first, first_properties)) = earlier.clone().next()
@@ -220,9 +232,10 @@ fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
     if !copies.is_empty() {
         let cause =
             format!("these partitions are in more than one of them: {}", list_some(copies.keys()));
+        let paths = list(dirs.iter().map(|dir| dir.path.display()));
         findings.obstacle(
             "directory",
-            list(dirs.iter().map(|dir| dir.path.display())),
+            paths,
             cause,
             "move away the copies that the running node does not use",
         );
@@ -232,6 +245,7 @@ fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
 /// Reports the segments that are damaged, that could not be read, or whose format is too old.
 pub(crate) fn judge_records(records: &Records, way: Way, findings: &mut Findings) {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    // Kafka still reads the old formats, so they matter only for a takeover.
     if way == Way::In {
         for (partition, path) in &records.old {
             topics.entry(&partition.topic).or_default().push(path.display());
@@ -253,11 +267,7 @@ pub(crate) fn judge_records(records: &Records, way: Way, findings: &mut Findings
         findings.obstacle("damage", place, list_some(&records.damaged), next);
     }
     if !records.closed.is_empty() {
-        findings.unchecked(
-            "records",
-            list_some(records.closed.iter().map(|path| path.display())),
-            "this user may not read them",
-            AS_OWNER,
-        );
+        let paths = list_some(records.closed.iter().map(|path| path.display()));
+        findings.unchecked("records", paths, "this user may not read them", AS_OWNER);
     }
 }

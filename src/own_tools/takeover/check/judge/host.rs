@@ -1,4 +1,8 @@
 //! Judges ports, the rights of files, and the limit of open files.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::io::ErrorKind;
 
@@ -38,14 +42,17 @@ pub(crate) fn judge(
     if user.name == PACKAGED.0 && !outside.is_empty() {
         let cause = format!("the packaged systemd units may write only below {}", PACKAGED.1);
         let next = "if you use one, add ReadWritePaths= with these by `systemctl edit`";
-        findings.difference("rights", list(outside.iter().map(|dir| dir.display())), cause, next);
+        let paths = list(outside.iter().map(|dir| dir.display()));
+        findings.difference("rights", paths, cause, next);
     }
 }
 
 /// Reports the ports that the new node could not open.
 fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
+    // `is_own` marks the ports that only Vltava opens. They do not matter when going back to Kafka.
     let ports: Vec<_> =
         machine.ports.iter().filter(|port| way == Way::In || !port.is_own).collect();
+
     for (index, port) in ports.iter().enumerate() {
         let key = &port.key;
         let number = port.number;
@@ -59,6 +66,8 @@ fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
                 "choose another port",
             );
         } else if user.id != 0 && number < machine.first_free_port {
+            // A port below `first_free_port` needs a privilege. If the old node holds the port, it has
+            // that privilege, and the new one may be started in the same way.
             let level = if port.is_held { Level::Difference } else { Level::Obstacle };
             let cause = format!("the user {} needs a privilege for port {number}", user.name);
             findings.add(
@@ -69,6 +78,7 @@ fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
                 "give the new node CAP_NET_BIND_SERVICE, or choose a higher port",
             );
         } else if let Some(error) = &port.refusal {
+            // The check has tried to open the port, and failed.
             let (cause, next) = match error.kind() {
                 ErrorKind::AddrInUse => (
                     format!("port {number} is taken by another process than the node"),
@@ -86,10 +96,11 @@ fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
     }
 }
 
-/// Reports the files and directories that `user` may not use.
+/// Reports the directories that `user` may not enter, and the files that it may not read or write.
 fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
     let name = &user.name;
     let other_way = "or run the new node as the user of the old one";
+
     for dir in &machine.barriers {
         let cause = format!("the user {name} may not enter it, and the node's files are below it");
         findings.obstacle(
@@ -99,6 +110,7 @@ fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
             format!("give that user access, {other_way}"),
         );
     }
+
     for file in &machine.unreadable {
         findings.obstacle(
             "rights",
@@ -107,6 +119,7 @@ fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
             format!("let that user read it, {other_way}"),
         );
     }
+
     for (dir, files) in &machine.unwritable {
         let named = list_some(files.iter().map(|file| file.display()));
         let cause =

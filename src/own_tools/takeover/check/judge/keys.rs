@@ -1,4 +1,8 @@
 //! Judges the settings of a node: plug-ins, ZooKeeper, values, rules that join several keys, certificates.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -34,7 +38,9 @@ pub(super) struct PlugIn {
 /// Lists the Java classes in a setting that Vltava does not have built in. Config providers and
 /// plug-ins for tiered storage are left out, since they have their own rules.
 pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
+    // A setting may have the prefix of a listener.
     let key = listener_key(name).unwrap_or(name);
+    // Whether the plug-in decides identities or rights, and the advice for doing without it.
     let (protects, next) = match key {
         "authorizer.class.name" if value.contains(".Keycloak") => (
             true,
@@ -66,6 +72,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         "security.providers" => {
             (true, "do without it under Kafka first: Vltava has its own TLS and logins")
         }
+        // This setting names no class.
         _ if find_setting(key)
             .is_none_or(|key| key.kind != Kind::Class && !key.name.ends_with(".class.name")) =>
         {
@@ -125,13 +132,13 @@ pub(crate) fn build_config(
         return None;
     }
 
-    // What is left are the rules that join several settings.
+    // What is left are the rules that join several settings. Remove one offending setting at a time.
     loop {
         let why = match Config::from_map(settings.clone()) {
             Ok(config) => return Some(config),
             Err(error) => error.to_string(),
         };
-        let Some(name) = culprit(settings, &why) else {
+        let Some(culprit_name) = culprit(settings, &why) else {
             findings.obstacle(
                 "setting",
                 file,
@@ -143,12 +150,12 @@ pub(crate) fn build_config(
         if way == Way::In {
             findings.obstacle(
                 "setting",
-                &name,
+                &culprit_name,
                 why,
                 "correct it or leave it out, under Kafka first",
             );
         }
-        settings.remove(&name);
+        settings.remove(&culprit_name);
     }
 }
 
@@ -163,7 +170,8 @@ fn is_essential(name: &str) -> bool {
         || ["controller.quorum.voters", "controller.quorum.bootstrap.servers"].contains(&name)
 }
 
-/// Removes plug-ins and invalid values. Returns whether all essential settings are left.
+/// Reports and removes the settings with plug-ins or invalid values. Returns whether all essential
+/// settings are left, without which the check cannot go on.
 fn remove_invalid(settings: &mut Settings, findings: &mut Findings) -> bool {
     let mut has_essentials = true;
     settings.retain(|name, value| {
@@ -193,23 +201,25 @@ fn remove_invalid(settings: &mut Settings, findings: &mut Findings) -> bool {
 /// The setting whose removal fixes the error `why`: preferably one that fixes all errors, or else one that the error
 /// names.
 fn culprit(settings: &Settings, why: &str) -> Option<String> {
-    let error_without = |name: &String| {
-        let others = settings.iter().filter(|(other, _)| *other != name);
-        Config::from_map(others.map(|(name, value)| (name.clone(), value.clone())))
-            .err()
-            .map(|error| error.to_string())
-    };
-
+    // Try the settings in the order in which the error names them.
     let mut names: Vec<_> = settings.keys().filter(|name| !is_essential(name)).collect();
     names.sort_by_key(|name| why.find(name.as_str()).unwrap_or(usize::MAX));
-    if let Some(name) = names.iter().copied().find(|name| error_without(name).is_none()) {
+    if let Some(name) = names.iter().copied().find(|name| error_without(settings, name).is_none()) {
         return Some(name.clone());
     }
+
     names
         .into_iter()
         .filter(|name| why.contains(name.as_str()))
-        .find(|name| error_without(name).as_deref() != Some(why))
+        .find(|name| error_without(settings, name).as_deref() != Some(why))
         .cloned()
+}
+
+/// The error of the configuration that lacks the setting `name`, or `None` if it is valid.
+fn error_without(settings: &Settings, name: &str) -> Option<String> {
+    let mut others = settings.clone();
+    others.remove(name);
+    Config::from_map(others).err().map(|error| error.to_string())
 }
 
 /// Reports settings for ZooKeeper. Returns whether the node runs with it.
@@ -293,15 +303,16 @@ pub(crate) fn warnings(lines: &[String], place: &dyn Display, findings: &mut Fin
     }
 }
 
-/// Reports the settings that Kafka reads differently from Vltava, because it reads every file as Latin-1. Returns them
-/// as Kafka reads them.
+/// Reports the settings that Kafka reads differently from Vltava, because Kafka reads every file as
+/// Latin-1 and knows no byte order mark. Returns those whose values differ, as Kafka reads them.
 pub(crate) fn check_encoding(
     bytes: &[u8],
     file: &dyn Display,
     way: Way,
     findings: &mut Findings,
 ) -> Settings {
-    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+    let utf8_mark = b"\xef\xbb\xbf";
+    let marks: [&[u8]; 3] = [utf8_mark, b"\xff\xfe", b"\xfe\xff"];
     if way != Way::In && marks.iter().any(|mark| bytes.starts_with(mark)) {
         findings.obstacle(
             "encoding",
@@ -311,12 +322,12 @@ pub(crate) fn check_encoding(
         );
     }
 
-    let read = |bytes: &[u8]| -> Settings {
-        parse_properties(bytes).unwrap_or_default().into_iter().collect_map()
-    };
-    let as_vltava = read(bytes);
-    let mut as_kafka = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
-    if way == Way::In && bytes.starts_with(marks[0]) {
+    let as_vltava = parse_or_empty(bytes);
+    let latin1: String = bytes.iter().copied().map(char::from).collect();
+    let mut as_kafka = parse_or_empty(latin1.as_bytes());
+
+    // For Kafka the mark is a part of the first setting's name.
+    if way == Way::In && bytes.starts_with(utf8_mark) {
         let cause = "Kafka ignores this setting because of the byte-order mark before it, and Vltava would use it";
         let next = "save the file without the mark, and remove the setting unless you intend it";
         for name in as_vltava.keys().filter(|name| name.is_ascii() && !as_kafka.contains_key(*name))
@@ -340,6 +351,10 @@ pub(crate) fn check_encoding(
     as_kafka
 }
 
+fn parse_or_empty(bytes: &[u8]) -> Settings {
+    parse_properties(bytes).unwrap_or_default().into_iter().collect_map()
+}
+
 /// Reports the overrides of the `running` node that the `checked` settings lack, and returns them as
 /// `name=value`.
 pub(crate) fn check_overrides(
@@ -348,9 +363,9 @@ pub(crate) fn check_overrides(
     way: Way,
     findings: &mut Findings,
 ) -> Vec<String> {
-    let missing = running
-        .iter()
-        .filter(|(name, value)| checked.get(*name).map(|text| text.trim()) != Some(value.as_str()));
+    let missing = running.iter().filter(|(name, value)| {
+        checked.get(*name).is_none_or(|text| text.trim() != value.as_str())
+    });
     let (names, pairs): (Vec<_>, Vec<_>) =
         missing.map(|(name, value)| (name, format!("{name}={value}"))).unzip();
     if !names.is_empty() {
@@ -365,7 +380,8 @@ pub(crate) fn check_overrides(
     pairs
 }
 
-/// Reports how the checked file differs from the file of the running node, `original`.
+/// Reports how the `checked` settings differ from those of the `running` node, whose file is
+/// `original`. Only a lost authorizer is an obstacle.
 pub(crate) fn compare_copy(
     running: &Settings,
     checked: &Settings,
@@ -375,17 +391,15 @@ pub(crate) fn compare_copy(
     let all_names: BTreeSet<_> = running.keys().chain(checked.keys()).collect();
     let names: Vec<_> =
         all_names.into_iter().filter(|name| running.get(*name) != checked.get(*name)).collect();
-    for name in &names {
-        let value = |settings: &Settings| settings.get(*name).cloned().unwrap_or_default();
-        let is_lost = name.as_str() == "authorizer.class.name"
-            && value(checked).is_empty()
-            && !value(running).is_empty();
-        if is_lost {
-            let cause = format!(
-                "{original} has an authorizer and this file has none: every client could do everything"
-            );
-            findings.obstacle("copy", name, cause, "set it in this file too");
-        }
+
+    let key = "authorizer.class.name";
+    let loses_authorizer = running.get(key).is_some_and(|class| !class.is_empty())
+        && checked.get(key).is_none_or(String::is_empty);
+    if loses_authorizer {
+        let cause = format!(
+            "{original} has an authorizer and this file has none: every client could do everything"
+        );
+        findings.obstacle("copy", key, cause, "set it in this file too");
     }
 
     if !names.is_empty() {
@@ -405,19 +419,19 @@ pub(crate) fn check_protection(protection: &Protection, way: Way, findings: &mut
         }
     }
 
-    for (left_ms, subject, end) in &protection.endings {
+    for (left_ms, subject, expiry_date) in &protection.endings {
         let place = format!("the certificate of {subject}");
         match left_ms.div_euclid(DAY_MS) {
             ..0 => findings.obstacle(
                 "certificate",
                 place,
-                format!("it has expired on {end}"),
+                format!("it has expired on {expiry_date}"),
                 "renew it: no new connection accepts it",
             ),
             days @ ..SOON_DAYS => findings.difference(
                 "certificate",
                 place,
-                format!("it expires in {days} days, on {end}"),
+                format!("it expires in {days} days, on {expiry_date}"),
                 "renew it",
             ),
             _ => {}

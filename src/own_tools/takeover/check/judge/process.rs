@@ -1,4 +1,8 @@
 //! Judges the running node: the system properties and agents of its JVM, which Vltava will not have.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use super::super::Way;
 use super::super::command_line::{CommandLine, is_exporter};
@@ -54,6 +58,7 @@ pub(crate) fn judge(
             "run the check as root, or as the node's user",
         );
     }
+    // The JVM matters only if Vltava is to replace a running Kafka.
     if way != Way::In || process.line.is_vltava {
         return;
     }
@@ -64,6 +69,7 @@ pub(crate) fn judge(
 /// and log4j.
 fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     let place = format!("process {}", process.pid);
+    // A switch is a system property, `-DNAME=VALUE`. These are the ones that Vltava would need too.
     for (name, value) in &loaded.missing_switches {
         let value = if name.ends_with("Password") { "…" } else { value };
         let by_file = if name == JAAS_FILE {
@@ -81,6 +87,7 @@ fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
         );
     }
 
+    // Then those that Vltava ignores.
     let switches = process.line.switches();
     let ignored = switches.keys().filter(|name| switch_effect(name) == SwitchEffect::Ignored);
     let (routing, others): (Vec<&&str>, Vec<&&str>) =
@@ -101,6 +108,7 @@ fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
 
     let has_metrics = loaded.settings.get(METRICS).is_some_and(|address| !address.is_empty());
     check_monitoring(&process.line, has_metrics, findings);
+    // Under Strimzi's operator, the node runs in a pod, which has its own differences.
     if strimzi::is_from_operator(&loaded.settings) {
         check_pod(process, findings);
     } else if let Some((name, _)) = switches.iter().find(|(name, _)| name.starts_with("log4j")) {
@@ -144,6 +152,7 @@ fn check_monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findin
             continue;
         }
 
+        // The agent is Prometheus's JMX exporter. If it names no port, suggest the usual one.
         let port = line.exporter_port().unwrap_or(9404);
         let (level, cause, next) = if has_metrics {
             (

@@ -1,4 +1,6 @@
 //! Estimates a node's downtime. docs/takeover.md explains the method.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
 
 use std::time::Duration;
 
@@ -36,6 +38,11 @@ pub(crate) struct Estimate {
     pub(crate) write_rate: Option<u64>,
 }
 
+/// Formats a time, rounded up to whole seconds.
+fn rounded_up(ms: u64) -> String {
+    span(i64::try_from(ms.max(1).next_multiple_of(1000)).unwrap_or(i64::MAX))
+}
+
 /// The size of the segment with the recovery point, and of all later ones.
 fn unsynced_bytes(replica: &Replica) -> u64 {
     let first = replica.segments.iter().rposition(|(base, _)| *base <= replica.recovery_point);
@@ -51,9 +58,9 @@ impl Estimate {
         metadata: Duration,
         way: Way,
     ) -> Self {
-        let replicas = || dirs.iter().flat_map(|dir| &dir.replicas);
-        let partitions = replicas().count();
-        let unsynced_bytes = replicas().map(unsynced_bytes).sum::<u64>();
+        let replicas: Vec<_> = dirs.iter().flat_map(|dir| &dir.replicas).collect();
+        let partitions = replicas.len();
+        let unsynced_bytes = replicas.iter().copied().map(unsynced_bytes).sum::<u64>();
         let (base_us, each_us) = if way == Way::In { VLTAVA_START_US } else { KAFKA_START_US };
         // Recovery is taken to be as fast as this check's own reading of records.
         let recovery =
@@ -63,10 +70,15 @@ impl Estimate {
         Self {
             way,
             partitions,
-            bytes: replicas().flat_map(|replica| &replica.segments).map(|(_, size)| size).sum(),
+            bytes: replicas
+                .iter()
+                .flat_map(|replica| &replica.segments)
+                .map(|(_, size)| size)
+                .sum(),
             start_ms: (base_us + each_us * partitions as u64) / 1000 + metadata.as_millis() as u64,
             unsynced_bytes,
             recovery_ms: if records.bytes == 0 { 0 } else { (recovery * 1000.0) as u64 },
+            // A directory that is not locked belongs to a node that has stopped.
             needs_recovery: dirs
                 .iter()
                 .any(|dir| !dir.is_locked && !dir.is_clean && !dir.replicas.is_empty()),
@@ -86,19 +98,17 @@ impl Estimate {
 
     /// Describes the estimate for a person. Times are rounded up to whole seconds.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let time =
-            |ms: u64| span(i64::try_from(ms.max(1).next_multiple_of(1000)).unwrap_or(i64::MAX));
         let program = self.way.successor();
         let partitions = counted(self.partitions, "partition");
         let mut lines = vec![format!(
             "{program} starts within about {}, with {partitions} and {}",
-            time(self.total_ms()),
+            rounded_up(self.total_ms()),
             size(self.bytes)
         )];
 
         let recovery = format!(
             "{} to check {} that may not be synced",
-            time(self.recovery_ms),
+            rounded_up(self.recovery_ms),
             size(self.unsynced_bytes)
         );
         if self.needs_recovery {
@@ -106,7 +116,7 @@ impl Estimate {
         } else if self.session_ms > 0 {
             lines.push(format!(
                 "if the old node is killed: {recovery}, and up to {} until its session ends",
-                time(self.session_ms)
+                rounded_up(self.session_ms)
             ));
         }
 
@@ -117,7 +127,8 @@ impl Estimate {
             ));
         }
         lines.push("before that the old node stops, as in a rolling restart".to_owned());
-        if let (read, 1..) = self.sample {
+        let (read, skipped) = self.sample;
+        if skipped > 0 {
             lines.push(format!(
                 "the check has read {} of the records: --all-records reads all",
                 size(read)

@@ -2,6 +2,10 @@
 //!
 //! Vltava agrees with each node on the version of each request. Only the requests of clients that a broker forwards to
 //! the controller keep the version that the client has chosen.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
+//! A finding is an *obstacle* (something will not work), a *difference*, or *unchecked*. Its
+//! arguments are a category, its subject, the cause, and the operator's next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +38,7 @@ fn release(level: i16) -> &'static str {
 /// release it does not fit.
 pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
     let supported = features::supported().collect_map();
+    // Level 0 means that a feature is off.
     for (name, level) in facts.features.iter().filter(|(_, level)| **level > 0) {
         let (cause, next) = match supported.get(name.as_str()) {
             Some(range) if range.contains(*level) => continue,
@@ -53,6 +58,7 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
         findings.obstacle("feature", format!("{name}={level}"), cause, next);
     }
 
+    // A node's release shows in the highest metadata version that it supports.
     let mut by_release: BTreeMap<i16, Vec<NodeId>> = BTreeMap::new();
     for (id, level) in &facts.releases {
         by_release.entry(*level).or_default().push(*id);
@@ -87,11 +93,13 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
     check_apis(facts, findings);
 }
 
-/// Compares the request versions of each node with Vltava's.
+/// Compares the request versions of each node with Vltava's. Reports nodes that Vltava cannot talk to,
+/// controllers that would refuse forwarded requests, and that very old clients would be refused.
 fn check_apis(facts: &Facts, findings: &mut Findings) {
     let mut forwarded = BTreeSet::new();
     let mut has_old_clients = false;
     for (node, versions) in &facts.apis {
+        // Only a broker in ZooKeeper mode takes LeaderAndIsr.
         if versions.contains_key(&ApiKey::LeaderAndIsr.code()) {
             findings.obstacle(
                 "zookeeper",
@@ -101,9 +109,8 @@ fn check_apis(facts: &Facts, findings: &mut Findings) {
             );
             continue;
         }
-        for (api, (min, max)) in
-            versions.iter().filter_map(|(code, range)| Some((ApiKey::from_code(*code)?, *range)))
-        {
+        for (code, &(min, max)) in versions {
+            let Some(api) = ApiKey::from_code(*code) else { continue };
             let supported = api.versions();
             // Compare only APIs that Vltava has: a Kafka 3.9 controller still offers one for ZooKeeper brokers.
             let is_between_nodes =

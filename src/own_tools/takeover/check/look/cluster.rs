@@ -1,5 +1,7 @@
 //! Facts about the cluster: from a node's metadata log, which needs no permission, and from the running nodes. Also
 //! tries the connections that the node makes, with its own certificate and login.
+//!
+//! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,45 +80,42 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// Extracts the cluster facts from a metadata log.
+    /// Extracts the facts that a node's metadata log has: features, releases, settings, directories,
+    /// and the use of features that Kafka lacks.
     pub(crate) fn from_log(stored: &Stored) -> Self {
         /// Kafka's states `MIGRATION` and `PRE_MIGRATION`.
         const UNFINISHED: [i8; 2] = [1, 2];
         let image = &stored.image;
-        let configs_of = |kind| {
-            image.configs.of_kind(kind).map(|(name, map)| (name.to_string(), (**map).clone()))
-        };
-        let serving = || image.cluster.brokers.values().filter(|broker| !broker.fenced);
-        let brokers = serving().map(|node| (node.id, &node.supported_features));
-        let controllers =
-            image.cluster.controllers.values().map(|node| (node.id, &node.supported_features));
-        let releases = controllers
-            .chain(brokers)
-            .filter_map(|(id, features)| Some((id, features.get(METADATA_VERSION)?.max)));
-
+        let serving =
+            Vec::from_iter(image.cluster.brokers.values().filter(|broker| !broker.fenced));
         let mut facts = Self {
-            features: image
-                .features
-                .iter()
-                .map(|(name, level)| (name.to_owned(), level))
-                .collect_map(),
-            releases: releases.collect_map(),
             is_migrating: UNFINISHED.contains(&stored.migration)
-                || serving().any(|broker| broker.is_migrating_zk_broker),
-            topics: configs_of(ResourceType::TOPIC).collect_map(),
-            groups: configs_of(ResourceType::GROUP).collect_map(),
-            dynamic: configs_of(ResourceType::BROKER)
-                .map(|(id, map)| (id.parse().ok(), map))
-                .collect_map(),
-            directories: image
-                .cluster
-                .brokers
-                .values()
-                .map(|broker| (broker.id, broker.log_dirs.clone()))
-                .collect_map(),
+                || serving.iter().any(|broker| broker.is_migrating_zk_broker),
+            topics: settings_by_name(image, ResourceType::TOPIC),
+            groups: settings_by_name(image, ResourceType::GROUP),
             group_acls: group_acls_among(image.acls.by_id().values().map(|acl| &**acl)),
             ..Self::default()
         };
+        facts.features =
+            image.features.iter().map(|(name, level)| (name.to_owned(), level)).collect_map();
+
+        // The empty name, which is no id, has the settings of all brokers.
+        for (id, settings) in settings_by_name(image, ResourceType::BROKER) {
+            facts.dynamic.insert(id.parse().ok(), settings);
+        }
+        for broker in image.cluster.brokers.values() {
+            facts.directories.insert(broker.id, broker.log_dirs.clone());
+        }
+
+        // A node's release shows in the highest metadata version that it has registered.
+        let brokers = serving.iter().map(|node| (node.id, &node.supported_features));
+        let controllers =
+            image.cluster.controllers.values().map(|node| (node.id, &node.supported_features));
+        for (id, features) in controllers.chain(brokers) {
+            if let Some(range) = features.get(METADATA_VERSION) {
+                facts.releases.insert(id, range.max);
+            }
+        }
 
         for topic in image.topics.iter() {
             if vltava_metadata::mirrors::is_mirrored(image, &topic.name) {
@@ -125,6 +124,7 @@ impl Facts {
             if vltava_metadata::switches::is_fenced(image, &topic.name) {
                 facts.fenced.insert(topic.name.to_string());
             }
+            // A topic that was encrypted earlier may still have encrypted segments.
             if let Some(key) = former_master_key(image, &topic.name) {
                 let settings = facts.topics.entry(topic.name.to_string()).or_default();
                 settings.entry(ENCRYPTION_KEY.to_owned()).or_insert_with(|| key.to_owned());
@@ -141,6 +141,11 @@ impl Facts {
     }
 }
 
+/// The dynamic settings of each topic, group or broker.
+fn settings_by_name(image: &Image, kind: ResourceType) -> BTreeMap<String, Settings> {
+    image.configs.of_kind(kind).map(|(name, map)| (name.to_string(), (**map).clone())).collect_map()
+}
+
 /// Whether a node with these settings applies ACLs for groups and roles.
 pub(crate) fn has_groups(settings: &Settings) -> bool {
     settings.get("authorizer.groups.enable").is_some_and(|text| vltava_config::is_true(text))
@@ -150,8 +155,10 @@ fn group_acls_among<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<Acl> {
     acls.filter(|acl| is_group_or_role(&acl.principal)).cloned().collect()
 }
 
-/// Tries the node's own connections, and asks the cluster: `named`, or else the brokers that the node knows. Returns
-/// whether a broker has answered.
+/// Adds to `facts` what the running cluster tells. Returns whether a broker has answered.
+///
+/// First it tries the connections that the node makes, with the node's own credentials. Then it asks
+/// the cluster `named` by `--bootstrap-server`, or else the brokers that the node knows.
 pub(crate) async fn visit(
     named: Option<Cluster>,
     config: Option<&Config>,
@@ -194,25 +201,7 @@ pub(crate) async fn visit(
     let has_answered = asked.is_ok();
     facts.note("the cluster", asked);
     if has_answered && way != Way::In {
-        match vltava_client::mirrors::stored(&mut cluster, None).await {
-            Ok(stored) => {
-                let live =
-                    stored.into_iter().filter(|described| described.mirror.phase != Phase::Stopped);
-                facts.mirrored = live.map(|described| described.topic).collect();
-                let topics = vltava_client::mirrors::questions::side(&mut cluster)
-                    .await
-                    .unwrap_or_default()
-                    .topics;
-                facts.fenced = topics
-                    .into_iter()
-                    .filter(|(_, topic)| topic.fence.is_some())
-                    .map(|(name, _)| name)
-                    .collect();
-            }
-            // The broker is Kafka, which has no mirrors. The facts from the metadata log are enough.
-            Err(ClientError::Unsupported(_)) => {}
-            Err(error) => facts.note("the cluster mirrors", Err(error)),
-        }
+        ask_mirrors(&mut cluster, facts).await;
     }
 
     if has_answered {
@@ -230,6 +219,25 @@ pub(crate) async fn visit(
     has_answered
 }
 
+/// Notes the topics that are mirrored from another cluster, and those that are fenced, which refuse
+/// writes after a switch to another cluster. Kafka has neither.
+async fn ask_mirrors(cluster: &mut Cluster, facts: &mut Facts) {
+    match vltava_client::mirrors::stored(cluster, None).await {
+        Ok(stored) => {
+            let live =
+                stored.into_iter().filter(|described| described.mirror.phase != Phase::Stopped);
+            facts.mirrored = live.map(|described| described.topic).collect();
+
+            let side = vltava_client::mirrors::questions::side(cluster).await.unwrap_or_default();
+            let fenced = side.topics.into_iter().filter(|(_, topic)| topic.fence.is_some());
+            facts.fenced = fenced.map(|(name, _)| name).collect();
+        }
+        // The broker is Kafka, which has no mirrors. The facts from the metadata log are enough.
+        Err(ClientError::Unsupported(_)) => {}
+        Err(error) => facts.note("the cluster mirrors", Err(error)),
+    }
+}
+
 fn settings(security: &Security) -> vltava_client::Settings {
     vltava_client::Settings {
         client_id: "vltava-takeover-check".to_owned(),
@@ -243,6 +251,7 @@ fn settings(security: &Security) -> vltava_client::Settings {
 /// The addresses at which this node reaches brokers. A controller has no settings for that, so it needs a PLAINTEXT
 /// listener.
 fn broker_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
+    const PLAINTEXT: i16 = 0;
     let name = config.inter_broker_listener_name();
     let serving = image
         .iter()
@@ -252,20 +261,23 @@ fn broker_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
         if config.is_broker() {
             broker.endpoint(&name)
         } else {
-            broker.listeners.iter().find(|endpoint| endpoint.security_protocol == 0)
+            broker.listeners.iter().find(|endpoint| endpoint.security_protocol == PLAINTEXT)
         }
     });
     let mut addresses: Vec<_> =
         endpoints.map(|endpoint| host_port(&endpoint.host, endpoint.port)).collect();
 
     // Without a metadata log, the node's own address is the only one known.
-    let own = config.advertised_broker_listeners().find(|listener| listener.name == name);
-    if let Some(own) = own
+    let own_listener = config.advertised_broker_listeners().find(|listener| listener.name == name);
+    if let Some(own_listener) = own_listener
         && addresses.is_empty()
     {
-        let host =
-            if own.host.is_empty() { vltava_runtime::host_name::host_name() } else { &own.host };
-        addresses.push(host_port(host, own.port));
+        let host = if own_listener.host.is_empty() {
+            vltava_runtime::host_name::host_name()
+        } else {
+            &own_listener.host
+        };
+        addresses.push(host_port(host, own_listener.port));
     }
     addresses
 }
@@ -299,13 +311,15 @@ async fn try_connections(kind: &str, addresses: &[String], security: &Security, 
     let mut last_error = Ok(());
     for address in addresses.iter().take(TRIED_MAX) {
         let name = format!("the {kind} at {address}");
-        let opened =
-            tokio::time::timeout(ANSWER_MAX, Connection::open(address, settings(security))).await;
-        match opened
-            .unwrap_or_else(|_| Err(ClientError::Timeout(format!("{address} does not answer"))))
-        {
+        let opening = Connection::open(address, settings(security));
+        let opened = tokio::time::timeout(ANSWER_MAX, opening)
+            .await
+            .unwrap_or_else(|_| Err(ClientError::Timeout(format!("{address} does not answer"))));
+
+        match opened {
             Ok(connection) => {
                 is_reached = true;
+                // Brokers are asked for their versions later, but controllers only here.
                 if kind == "controller" {
                     let outcome = ask_versions(&connection, name.clone(), facts).await;
                     facts.note(name, outcome.map(drop));
@@ -318,6 +332,7 @@ async fn try_connections(kind: &str, addresses: &[String], security: &Security, 
             Err(error) => last_error = Err(error),
         }
     }
+
     if !is_reached {
         facts.note(format!("this node's connections to {kind}s"), last_error);
     }
@@ -354,16 +369,21 @@ async fn ask_versions(
         .map(|feature| feature.max_version))
 }
 
-/// Collects the cluster's facts from its brokers. Fails if none answers; refused requests are noted as unknown.
+/// Collects the cluster's facts from its brokers: versions, directories, and the settings of brokers,
+/// topics and groups. Fails if none answers; refused requests are noted as unknown.
 pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), ClientError> {
     let mut metadata = admin::topics::whole(cluster).await?;
+
+    // The hidden topics are those that this user may not describe.
     let hidden =
         Vec::from_iter(metadata.topics.extract_if(.., |topic| admin::topics::is_hidden(topic)));
     let why = health::lacks_permission(
         "Describe",
         hidden.iter().filter_map(|topic| topic.name.as_deref()),
     );
-    facts.unknown.extend(why.map(|why| (TOPIC_SETTINGS.to_owned(), why)));
+    if let Some(why) = why {
+        facts.unknown.push((TOPIC_SETTINGS.to_owned(), why));
+    }
     facts.cluster_id = metadata.cluster_id;
 
     for id in metadata.brokers.iter().map(|broker| broker.node_id) {
@@ -374,12 +394,15 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
     let topics: Vec<_> = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
     let outcome = ask_settings(cluster, ResourceType::TOPIC, &topics, &mut facts.topics).await;
     facts.note(TOPIC_SETTINGS, outcome);
+
+    // ACLs for groups of users matter only if a broker applies them.
     if facts.files.values().any(has_groups) {
         match admin::acls::all(cluster).await {
             Ok(acls) => facts.group_acls = group_acls_among(acls.iter().flatten()),
             Err(error) => facts.note("the ACLs of groups and roles", Err(error)),
         }
     }
+
     // Kafka before 4.1 cannot list the settings of groups, and has none that would matter.
     if let Ok(groups) = admin::settings::resources(cluster, ResourceType::GROUP.0).await {
         let outcome = ask_settings(cluster, ResourceType::GROUP, &groups, &mut facts.groups).await;
@@ -430,6 +453,7 @@ async fn ask_broker(
 
     let dirs = log_dirs::describe(cluster, id, None).await?;
     for dir in dirs.results {
+        // A future replica is being moved between the broker's log directories.
         for (partition, _) in log_dirs::replicas(&dir).filter(|(_, copy)| copy.is_future_key) {
             facts.moves.entry(id).or_default().insert(partition);
         }
@@ -440,6 +464,8 @@ async fn ask_broker(
 
     for result in connection.ask(&describe_request(BROKER, [id], Scope::All)).await?.results {
         ClientError::check(result.error_code, result.error_message.clone())?;
+
+        // Sort the settings by where they come from. `None` stands for all brokers.
         facts.dynamic.entry(Some(id)).or_default().extend(values(&result, Source::DynamicBroker));
         facts
             .dynamic
@@ -449,5 +475,7 @@ async fn ask_broker(
         facts.files.insert(id, values(&result, Source::StaticBroker).collect_map());
         facts.defaults.insert(id, values(&result, Source::Default).collect_map());
     }
+
+    // This error is reported only now, so that the settings are known in spite of it.
     ClientError::check(dirs.error_code, None)
 }

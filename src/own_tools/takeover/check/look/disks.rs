@@ -69,11 +69,7 @@ fn read_directory(path: PathBuf) -> Dir {
     let mut dir = Dir {
         is_locked: lock_of(&path).is_some(),
         is_clean: path.join(CLEAN_SHUTDOWN).exists(),
-        volume: statvfs(&path).ok().map(|space| Volume {
-            bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
-            is_read_only: space.f_flag.contains(StatVfsMountFlags::RDONLY),
-        }),
+        volume: read_volume(&path),
         listed_at: Some(Instant::now()),
         path: path.clone(),
         ..Dir::default()
@@ -105,10 +101,20 @@ fn read_directory(path: PathBuf) -> Dir {
             }
             Directory::Future(partition) => dir.arriving.push(partition),
             Directory::Other => dir.foreign.push(entry.name),
+            // The node serves no records from these.
             Directory::Stray(_) | Directory::Deleted(_) => {}
         }
     }
     dir
+}
+
+fn read_volume(path: &Path) -> Option<Volume> {
+    let space = statvfs(path).ok()?;
+    Some(Volume {
+        bytes: space.f_blocks.saturating_mul(space.f_frsize),
+        free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+        is_read_only: space.f_flag.contains(StatVfsMountFlags::RDONLY),
+    })
 }
 
 impl Dir {
@@ -135,10 +141,15 @@ impl Dir {
 
 /// The first offset and the size of each segment in a partition's directory, the oldest first.
 pub(crate) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
-    let segment =
-        |name: &str| Some((names::offset(name, names::LOG)?, Disk.len(&dir.join(name)).ok()?));
-    let mut segments: Vec<_> =
-        Disk.list(dir)?.iter().filter_map(|entry| segment(&entry.name)).collect();
+    let mut segments = Vec::new();
+    for entry in Disk.list(dir)? {
+        // A running node may have deleted the file since it was listed.
+        if let Some(base) = names::offset(&entry.name, names::LOG)
+            && let Ok(size) = Disk.len(&dir.join(&entry.name))
+        {
+            segments.push((base, size));
+        }
+    }
     segments.sort_unstable();
     Ok(segments)
 }
@@ -147,11 +158,14 @@ pub(crate) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
 pub(crate) async fn growth(dirs: &[Dir], time: Duration) -> Option<u64> {
     let since = dirs.first()?.listed_at?;
     tokio::time::sleep(time.saturating_sub(since.elapsed())).await;
-    let grown = |replica: &Replica| {
-        let (base, size) = replica.segments.last().copied()?;
-        let current = segments(&replica.path).ok()?.into_iter().filter(|(other, _)| *other >= base);
-        Some(current.map(|(_, size)| size).sum::<u64>().saturating_sub(size))
-    };
-    let bytes: u64 = dirs.iter().flat_map(|dir| &dir.replicas).filter_map(grown).sum();
+    let bytes: u64 =
+        dirs.iter().flat_map(|dir| &dir.replicas).filter_map(bytes_since_listing).sum();
     Some((bytes as f64 / since.elapsed().as_secs_f64()) as u64)
+}
+
+/// The bytes that were appended to a replica since it was listed.
+fn bytes_since_listing(replica: &Replica) -> Option<u64> {
+    let (base, size) = replica.segments.last().copied()?;
+    let current = segments(&replica.path).ok()?.into_iter().filter(|(other, _)| *other >= base);
+    Some(current.map(|(_, size)| size).sum::<u64>().saturating_sub(size))
 }

@@ -58,18 +58,24 @@ pub(crate) fn look(
         files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         ..Host::default()
     };
+    // Root may use all files.
     if user.id == 0 {
         return machine;
     }
 
     let paths = files.iter().chain(dirs.iter().map(|dir| &dir.path));
     machine.barriers = paths.filter_map(|path| user.barrier(path)).collect();
-    let is_closed =
-        |path: &&PathBuf| path.metadata().is_ok_and(|file| !user.may(path, &file, READ));
-    machine.unreadable = files.iter().filter(is_closed).cloned().collect();
+    for path in files {
+        if path.metadata().is_ok_and(|file| !user.may(path, &file, READ)) {
+            machine.unreadable.push(path.clone());
+        }
+    }
+
     for dir in dirs {
+        // Two levels reach the folders of partitions, and the files in them.
+        let depth = 2;
         let mut denied = Vec::new();
-        walk(&dir.path, 2, user, &mut denied);
+        walk(&dir.path, depth, user, &mut denied);
         if !denied.is_empty() {
             machine.unwritable.push((dir.path.clone(), denied));
         }
@@ -105,14 +111,18 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
         config.http_listeners().map(|(key, address)| (key.to_owned(), address, true));
     let is_vltava = process.is_some_and(|process| process.line.is_vltava);
 
-    let port = |(key, (host, number), is_own): (String, (&str, u16), bool)| {
+    let mut ports = Vec::new();
+    for (key, (host, number), is_own) in listeners.chain(http_listeners) {
+        if number == 0 {
+            continue;
+        }
         let is_held = match held {
             Some(held) => held.contains(&number),
             None => is_running && (!is_own || is_vltava || exporter == Some(number)),
         };
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         let refusal = if is_held { None } else { TcpListener::bind((host, number)).err() };
-        Port { key, number, is_own, is_held, refusal }
-    };
-    listeners.chain(http_listeners).filter(|(_, (_, number), _)| *number != 0).map(port).collect()
+        ports.push(Port { key, number, is_own, is_held, refusal });
+    }
+    ports
 }

@@ -40,7 +40,8 @@ pub fn stored_image(dir: &Path) -> Result<Image, Error> {
     read(dir).map(|stored| stored.image)
 }
 
-/// Replays the metadata log in the partition directory `dir`.
+/// Replays the metadata log in the partition directory `dir`: its latest snapshot, and then the
+/// records after it.
 fn replay(dir: &Path) -> Result<Stored, Error> {
     let began = Instant::now();
     let mut loader = Loader::default();
@@ -52,12 +53,12 @@ fn replay(dir: &Path) -> Result<Stored, Error> {
         loader.replay(&record)
     };
 
-    // The snapshot at offset 0 has the first records of a new cluster, which the log repeats.
+    // Ignore a snapshot at offset 0: it has the first records of a new cluster, which the log repeats.
     let latest = snapshot::list(&Disk, dir)?.pop().filter(|id| id.offset > 0);
     if let Some(id) = latest {
         let bytes = snapshot::read(&Disk, dir, id)?;
-        snapshot::decode(&bytes, &mut apply)
-            .map_err(|error| corrupt(&dir.join(id.file_name()), &error))?;
+        let path = dir.join(id.file_name());
+        snapshot::decode(&bytes, &mut apply).map_err(|error| corrupt(&path, &error))?;
     }
 
     let from = latest.map_or(0, |id| id.offset);
@@ -68,16 +69,19 @@ fn replay(dir: &Path) -> Result<Stored, Error> {
     let first = log_segments.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
     for (index, (base, _)) in log_segments.iter().enumerate().skip(first) {
         let path = dir.join(names::file(*base, names::LOG));
-        replay_segment(&path, *base, from, index + 1 == log_segments.len(), &mut apply)?;
+        let is_last = index + 1 == log_segments.len();
+        replay_segment(&path, *base, from, is_last, &mut apply)?;
     }
 
-    // Discard a metadata transaction that is still open at the end of the log.
+    // Discard a metadata transaction that is still open at the end of the log. Usually there is none,
+    // so an error is ignored.
     let _ = loader.replay(&MetadataRecord::AbortTransaction(Default::default()));
     let image = loader.take(Provenance::EMPTY).map(|(image, _)| image).unwrap_or_default();
     Ok(Stored { image, migration, took: began.elapsed() })
 }
 
-/// Passes on the records of a segment that begins at `base`, from the offset `from` on.
+/// Calls `apply` with each record from the offset `from` on in the segment at `path`, which begins at
+/// the offset `base`. `is_last` says that the node may be appending to this segment.
 fn replay_segment(
     path: &Path,
     base: Offset,
@@ -88,6 +92,7 @@ fn replay_segment(
     let file = Disk::open_to_read(path).map_err(Error::io(path.display()))?;
     let end = file.len().map_err(Error::io(path.display()))?;
     let mut scanner = Scanner::batches(&*file, 0, end, base);
+
     loop {
         let entry = match scanner.next_header() {
             Ok(Some(entry)) if entry.header.next_offset() <= from => continue,
@@ -97,6 +102,7 @@ fn replay_segment(
             Err(Bad::Short) if is_last => return Ok(()),
             Err(bad) => return Err(corrupt(path, &bad)),
         };
+
         let batch = scanner.batch(&entry).map_err(|bad| corrupt(path, &bad))?;
         batch.check_crc().map_err(|error| corrupt(path, &error))?;
         each_record(

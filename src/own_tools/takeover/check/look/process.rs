@@ -113,48 +113,61 @@ fn read(pid: u32) -> Option<Process> {
     });
 
     let sockets = sockets(pid);
-    let tables = text("net/tcp") + &text("net/tcp6");
-    let limits = text("limits");
-    let files = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    let tcp_tables = text("net/tcp") + &text("net/tcp6");
+    let files_max = hard_limit_of_files(&text("limits"));
+
+    let line = CommandLine::new(&arguments, variables.as_ref().unwrap_or(&BTreeMap::new()));
     Some(Process {
         pid,
-        line: CommandLine::new(&arguments, variables.as_ref().unwrap_or(&BTreeMap::new())),
+        line,
         variables,
         directory,
         owner: owner(&text("status")),
-        ports: sockets.as_ref().map(|sockets| listening(&tables, sockets)),
+        ports: sockets.as_ref().map(|sockets| listening(&tcp_tables, sockets)),
         sockets: sockets.map_or(0, |sockets| sockets.len()),
-        files_max: files.and_then(|line| line.split_whitespace().nth(1)?.parse().ok()),
+        files_max,
     })
 }
 
+/// Finds the hard limit of open files in the text of `/proc/PID/limits`. It follows the soft one.
+fn hard_limit_of_files(limits: &str) -> Option<u64> {
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    line.split_whitespace().nth(1)?.parse().ok()
+}
+
+/// The numbers in the line of `/proc/PID/status` that begins with `name`.
+fn ids(status: &str, name: &str) -> Vec<u32> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+    line.split_whitespace().filter_map(|id| id.parse().ok()).collect()
+}
+
 fn owner(status: &str) -> Option<(u32, Vec<u32>)> {
-    let ids = |name: &str| -> Vec<u32> {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        line.split_whitespace().filter_map(|id| id.parse().ok()).collect()
-    };
     // The last of the four ids in `/proc/PID/status` is the one used for file access.
-    Some((ids("Uid:").pop()?, ids("Gid:").pop().into_iter().chain(ids("Groups:")).collect()))
+    let user = ids(status, "Uid:").pop()?;
+    let group = ids(status, "Gid:").pop();
+    Some((user, group.into_iter().chain(ids(status, "Groups:")).collect()))
 }
 
 /// The inodes of a process's sockets.
 fn sockets(pid: u32) -> Option<BTreeSet<String>> {
     let entries = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    let inode = |target: PathBuf| {
+    let inodes = entries.filter_map(|entry| {
+        let target = fs::read_link(entry.path()).ok()?;
         Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())
-    };
-    Some(entries.filter_map(|entry| inode(fs::read_link(entry.path()).ok()?)).collect())
+    });
+    Some(inodes.collect())
 }
 
 /// The ports on which these sockets listen, by the system's tables of TCP.
 fn listening(tables: &str, sockets: &BTreeSet<String>) -> BTreeSet<u16> {
     const LISTEN: &str = "0A";
-    let port = |line: &str| {
+    // The fields 1, 3 and 9 of a line are the local address, the state and the inode.
+    let ports = tables.lines().filter_map(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
         if *fields.get(3)? != LISTEN || !sockets.contains(*fields.get(9)?) {
             return None;
         }
         u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()
-    };
-    tables.lines().filter_map(port).collect()
+    });
+    ports.collect()
 }

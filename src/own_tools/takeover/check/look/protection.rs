@@ -24,17 +24,18 @@ pub(crate) struct Protection {
     pub(crate) endings: BTreeSet<(Millis, String, String)>,
 }
 
-/// Loads the security settings of each listener and of outbound connections, and the master keys.
+/// Loads the security settings of each listener and of outbound connections, and the master keys for
+/// encrypted topics. Returns what fails to load, and when certificates expire.
 pub(crate) fn look(config: &Config) -> Protection {
     let mut protection = Protection::default();
     let now = Clock::System.now();
     for listener in config.listeners() {
         match ListenerSecurity::load(config, &listener.name) {
             Ok(security) => {
-                let first = security.tls.and_then(|server| server.first_to_end());
-                protection
-                    .endings
-                    .extend(first.map(|first| (first.ends_at_ms - now, first.subject, first.end)));
+                if let Some(certificate) = security.tls.and_then(|server| server.first_to_end()) {
+                    let left_ms = certificate.ends_at_ms - now;
+                    protection.endings.insert((left_ms, certificate.subject, certificate.end));
+                }
             }
             Err(why) => protection
                 .errors
@@ -56,11 +57,10 @@ pub(crate) fn look(config: &Config) -> Protection {
 /// The problems of the key file, and of the master keys that a broker would not get from Vault.
 fn problems_of_keys(config: &Config) -> Vec<String> {
     let path = config.encryption_keys_location();
-    let settings = || Ok(config.originals().clone());
     match path {
         "" => Vec::new(),
         _ if !config.is_broker() => KeyFile::open(Path::new(path)).err().into_iter().collect(),
-        _ => match key_file::open(path, settings) {
+        _ => match key_file::open(path, || Ok(config.originals().clone())) {
             Ok(file) => {
                 MasterKeys::of(file).wrapped().iter().filter_map(WrappedKey::problem_line).collect()
             }
@@ -93,15 +93,15 @@ pub(crate) fn key_folders(config: &Config) -> impl Iterator<Item = &String> {
 
 /// The settings with a private key in PEM, each with the text that has it.
 pub(crate) fn keys_in_pem(config: &Config) -> Vec<(String, String)> {
-    let text = |(name, value): (&String, &String)| {
-        let text = if name.ends_with("ssl.keystore.location") {
-            user_file::read_text(value).ok()?
+    let mut keys = Vec::new();
+    for (name, value) in config.originals() {
+        if name.ends_with("ssl.keystore.location") {
+            if let Ok(text) = user_file::read_text(value) {
+                keys.push((name.clone(), text));
+            }
         } else if name.ends_with("ssl.keystore.key") {
-            value.clone()
-        } else {
-            return None;
-        };
-        Some((name.clone(), text))
-    };
-    config.originals().iter().filter_map(text).collect()
+            keys.push((name.clone(), value.clone()));
+        }
+    }
+    keys
 }

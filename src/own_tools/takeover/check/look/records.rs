@@ -40,20 +40,21 @@ struct Segment<'a> {
     is_last: bool,
 }
 
-/// Reads at most `budget` bytes, in equal shares of all segments. Encrypted replicas are left out.
+/// Checks the records in `dirs`, and returns what it has found. Reads at most `budget` bytes, in equal
+/// shares of all segments. Encrypted replicas are left out.
 pub(crate) fn read(dirs: &[Dir], mut budget: u64) -> Records {
     let mut segments = Vec::new();
     for replica in
         dirs.iter().flat_map(|dir| &dir.replicas).filter(|replica| !replica.has_data_keys)
     {
         let last = replica.segments.last().map(|(base, _)| *base);
-        segments.extend(replica.segments.iter().filter(|(_, size)| *size > 0).map(
-            |&(base, size)| {
-                let path = replica.path.join(names::file(base, names::LOG));
-                Segment { at: &replica.at, path, base, size, is_last: last == Some(base) }
-            },
-        ));
+        for &(base, size) in replica.segments.iter().filter(|(_, size)| *size > 0) {
+            let path = replica.path.join(names::file(base, names::LOG));
+            let is_last = last == Some(base);
+            segments.push(Segment { at: &replica.at, path, base, size, is_last });
+        }
     }
+
     // Smallest first, so that large segments get the budget that small ones leave unused.
     segments.sort_by_key(|segment| segment.size);
 
@@ -87,12 +88,14 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
     let file = Disk::open_to_read(&segment.path)?;
     // Compaction may have replaced the file since it was listed.
     let end = file.len()?;
+    // The two scanners differ in how much they read at a time.
     let mut scanner = if share >= LARGE_BYTES {
         Scanner::batches(&*file, 0, end, segment.base)
     } else {
         Scanner::headers(&*file, 0, end, segment.base)
     };
 
+    // The loop returns at the end of the share or of the file, and breaks at the first bad batch.
     let (position, bad) = loop {
         let position = scanner.position();
         let entry = match scanner.next_header() {
@@ -115,10 +118,11 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
 
     match bad {
         Bad::Io(error) => return Err(error),
+        // The scanner takes a record of format 0 or 1 for damage.
         _ if old_format::is_record(&*file, position, end)? => {
             records.old.push((segment.at.clone(), segment.path.clone()))
         }
-        // Zeros are the space that `preallocate` reserves.
+        // The active segment may end with a half-written batch, or with the zeros of `preallocate`.
         Bad::Short | Bad::Records(RecordsError::Length(0)) if segment.is_last => {}
         bad => {
             records.damaged.push(format!("{} at byte {position}: {bad}", segment.path.display()))

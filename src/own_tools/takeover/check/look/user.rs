@@ -22,17 +22,13 @@ pub(crate) struct User {
 
 /// The user `name`, or else that of the running node, or else that of this process.
 pub(crate) fn find(name: Option<&str>, process: Option<&Process>) -> Result<User, Failure> {
-    let groups_of = |name: &str| -> Vec<u32> {
-        ask("-G", name)
-            .unwrap_or_default()
-            .split_whitespace()
-            .filter_map(|id| id.parse().ok())
-            .collect()
-    };
     if let Some(name) = name {
         // A container's user often has only a numeric id.
-        let id = ask("-u", name).as_deref().unwrap_or(name).parse();
-        let id = id.map_err(|_| Failure::misread(format!("there is no user {name}")))?;
+        let id = ask("-u", name)
+            .as_deref()
+            .unwrap_or(name)
+            .parse()
+            .map_err(|_| Failure::misread(format!("there is no user {name}")))?;
         return Ok(User { name: name.to_owned(), id, groups: groups_of(name) });
     }
 
@@ -41,7 +37,13 @@ pub(crate) fn find(name: Option<&str>, process: Option<&Process>) -> Result<User
         let groups = others.into_iter().chain([rustix::process::getegid()]);
         (rustix::process::geteuid().as_raw(), groups.map(|group| group.as_raw()).collect())
     });
-    Ok(User { name: ask("-un", &id.to_string()).unwrap_or_else(|| id.to_string()), id, groups })
+    let name = ask("-un", &id.to_string()).unwrap_or_else(|| id.to_string());
+    Ok(User { name, id, groups })
+}
+
+fn groups_of(user: &str) -> Vec<u32> {
+    let ids = ask("-G", user).unwrap_or_default();
+    ids.split_whitespace().filter_map(|id| id.parse().ok()).collect()
 }
 
 /// Asks the program `id`, which also knows the users of directory services.
@@ -64,15 +66,18 @@ impl User {
         } else {
             0
         };
-        let has_list =
-            || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 1024][..]).is_ok();
-        self.id == 0 || (file.mode() >> shift) & rights == rights || has_list()
+        self.id == 0
+            || (file.mode() >> shift) & rights == rights
+            || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 1024][..]).is_ok()
     }
 
     /// The first directory on the way to `path` that this user may not enter.
     pub(super) fn barrier(&self, path: &Path) -> Option<PathBuf> {
         let path = path.canonicalize().ok()?;
-        let is_closed = |dir: &&Path| dir.metadata().is_ok_and(|file| !self.may(dir, &file, ENTER));
-        path.ancestors().skip(1).filter(is_closed).last().map(Path::to_owned)
+        let closed = path
+            .ancestors()
+            .skip(1)
+            .filter(|dir| dir.metadata().is_ok_and(|file| !self.may(dir, &file, ENTER)));
+        closed.last().map(Path::to_owned)
     }
 }
