@@ -1,7 +1,8 @@
 //! The parser of our own commands, and of the tools whose command lines Kafka reads with argparse4j.
 //!
-//! Long options may be abbreviated, and short ones joined. Under Kafka's names, the options of a command must stand
-//! before its sub-command.
+//! Long options may be abbreviated, and short ones joined. A tool runs *under Kafka's names* if it was
+//! started as one of Kafka's scripts, such as `kafka-features.sh`. Then the options of a command must
+//! stand before its sub-command. A *profile* is a stored file that names a cluster and a login.
 
 use std::collections::BTreeMap;
 
@@ -105,7 +106,8 @@ impl Help<'_> {
 }
 
 impl Program {
-    /// Parses a command line without the program's name.
+    /// Parses a command line without the program's name, fills in the cluster from a profile, and checks
+    /// that the required options are there. The error is also the way in which `--help` is returned.
     pub fn parse(&self, args: &[String]) -> Result<Parsed, Stop> {
         let mut parser = Parser {
             program: self,
@@ -114,6 +116,7 @@ impl Program {
             args: args.iter(),
             parsed: Parsed::default(),
         };
+        // This stops at the first word that is no option, if the program has sub-commands.
         let word = parser.run().map_err(|why| self.help().stop(why))?;
 
         if !self.commands.is_empty() {
@@ -126,7 +129,8 @@ impl Program {
                 return Err(self.wrong(format!("There is no command '{word}'.{meant} {choose}")));
             };
 
-            // Parse the rest of the line as the sub-command's.
+            // Parse the rest of the line as the sub-command's. With a `parent`, the options of the
+            // command itself are accepted there too.
             parser.parsed.command = help.program.name;
             parser.program = help.program;
             parser.parent = if convention::is_kafkas() { None } else { Some(self) };
@@ -134,6 +138,8 @@ impl Program {
             parser.run().map_err(|why| help.stop(why))?;
             self.apply_profile(help.program, &mut parser.parsed)?;
             parser.check().map_err(|why| help.stop(why))?;
+
+            // The command has its own required options, which are checked below.
             parser.program = self;
         }
 
@@ -158,8 +164,10 @@ impl Program {
 
     /// The option whose long name begins with `start`; none if that could be several.
     fn abbreviated(&self, start: &str) -> Option<&'static Opt> {
-        let begins = |option: &&Opt| option.flags().any(|flag| flag.starts_with(start));
-        let mut candidates: Vec<_> = self.all_options().filter(begins).collect();
+        let mut candidates: Vec<_> = self
+            .all_options()
+            .filter(|option| option.flags().any(|flag| flag.starts_with(start)))
+            .collect();
         if candidates.len() > 1 {
             // A newer option must not make an abbreviation ambiguous that scripts already use.
             candidates.retain(|option| !option.is_newer);
@@ -311,14 +319,15 @@ impl Parser<'_> {
     /// Records that `option` was given. `value` is what was attached to it, as in `--name=value`;
     /// without that, an option that takes values gets them from the following arguments.
     fn add_option(&mut self, option: &Opt, value: Option<&str>) -> ParseResult<()> {
-        let conflicts = |other: &&Opt| {
+        // The options of one group exclude each other.
+        let programs = [self.program].into_iter().chain(self.parent);
+        let conflicting = programs.flat_map(Program::all_options).find(|other| {
             other.group.is_some()
                 && other.group == option.group
                 && other.name() != option.name()
                 && self.parsed.has(other.name())
-        };
-        let programs = [self.program].into_iter().chain(self.parent);
-        if let Some(other) = programs.flat_map(Program::all_options).find(conflicts) {
+        });
+        if let Some(other) = conflicting {
             let this = option.title();
             let other = other.title();
             return Err(Some(format!("argument {this}: not allowed with argument {other}")));
@@ -326,6 +335,7 @@ impl Parser<'_> {
 
         self.last = Some(option.name());
         let values = self.parsed.options.entry(option.name()).or_default();
+
         match (option.takes(), value) {
             (Takes::Nothing, value) => guesses::check_switch(option, value)?,
             (_, Some(value)) => values.push(value.to_owned()),

@@ -108,7 +108,8 @@ const ADVICE: [(ErrorCode, &str); 10] = [
     ),
 ];
 
-/// The class of Java's exception for an error code.
+/// Returns the full name of the Java exception that Kafka's clients throw for an error code. It is
+/// usually the code's name with `Exception` appended. The arms list the codes for which it is not.
 pub fn exception_class(code: ErrorCode) -> String {
     let name = match code {
         ErrorCode::UnknownServerError => "UnknownServer",
@@ -135,9 +136,10 @@ pub fn exception_class(code: ErrorCode) -> String {
         ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
         ErrorCode::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization",
         ErrorCode::NonEmptyGroup => "GroupNotEmpty",
-        ErrorCode::InvalidRecord => return "org.apache.kafka.common.InvalidRecordException".into(),
         ErrorCode::PrincipalDeserializationFailure => "PrincipalDeserialization",
         ErrorCode::FetchSessionTopicIdError => "FetchSessionTopicId",
+        // These three are not of the form `org.apache.kafka.common.errors.…Exception`.
+        ErrorCode::InvalidRecord => return "org.apache.kafka.common.InvalidRecordException".into(),
         ErrorCode::InvalidRegularExpression => {
             return "org.apache.kafka.common.errors.InvalidRegularExpression".into();
         }

@@ -1,7 +1,7 @@
 //! The spellings that people guess from other programs, such as `topics list`, `-t` and `-o json`.
 //!
-//! A guess is accepted only where it can mean just one thing. Under Kafka's names nothing is
-//! guessed, so that scripts get Kafka's answers.
+//! A guess is accepted only where it can mean just one thing. Under Kafka's names (`is_kafkas`: the tool
+//! was started as one of Kafka's scripts) nothing is guessed, so that scripts get Kafka's answers.
 
 use crate::convention::is_kafkas;
 use crate::help::{Opt, Program, Takes};
@@ -35,14 +35,14 @@ pub fn in_order(mut words: &[String]) -> Vec<String> {
     let Some((command, mut rest)) = words.split_first() else { return Vec::new() };
     let has = |action: &str| rest.iter().any(|word| word.trim_start_matches('-') == action);
     let mut line = vec![match command.as_str() {
-        // `groups` can only list.
+        // `groups` can only list, so anything else must mean `consumer-groups`.
         "group" | "groups" if has("describe") && !has("list") => "consumer-groups".to_owned(),
         "group" if !has("list") => "consumer-groups".to_owned(),
         singular if SINGULARS.contains(&singular) => format!("{singular}s"),
         other => other.to_owned(),
     }];
 
-    // The options of these two belong to the sub-command.
+    // These two have sub-commands, after which the connection options must stand.
     if matches!(command.as_str(), "cluster" | "takeover") {
         connection.extend(take_connection(&mut rest));
         if let Some((verb, more)) = rest.split_first().filter(|(word, _)| !word.starts_with('-')) {
@@ -155,25 +155,27 @@ pub(crate) fn value(option: &Opt, text: String) -> String {
 
 /// A list of brokers, with Kafka's usual port for those without one.
 pub fn with_ports(brokers: &str) -> String {
-    let complete = |entry: &str| {
-        let host = entry.trim();
-        let with_port = format!("{host}:{DEFAULT_PORT}");
-        // A number alone is rather a port.
-        let is_host = host.ends_with(']')
-            || (!host.contains(':') && !host.bytes().all(|byte| byte.is_ascii_digit()));
-        if is_host && !is_kafkas() && Address::parse(&with_port).is_ok() {
-            with_port
-        } else {
-            entry.to_owned()
-        }
-    };
-    crate::tool::joined(brokers.split(',').map(complete))
+    crate::tool::joined(brokers.split(',').map(with_default_port))
+}
+
+fn with_default_port(entry: &str) -> String {
+    let host = entry.trim();
+    let with_port = format!("{host}:{DEFAULT_PORT}");
+    // A number alone is rather a port.
+    let is_host = host.ends_with(']')
+        || (!host.contains(':') && !host.bytes().all(|byte| byte.is_ascii_digit()));
+    if is_host && !is_kafkas() && Address::parse(&with_port).is_ok() {
+        with_port
+    } else {
+        entry.to_owned()
+    }
 }
 
 /// Refuses a switch such as `--execute=false`, which Kafka's parser takes for `--execute`.
 pub(crate) fn check_switch(option: &Opt, value: Option<&str>) -> Result<(), String> {
-    let is_no = |text: &str| ["false", "no", "off", "0"].contains(&text.to_lowercase().as_str());
-    if value.is_some_and(is_no) && !is_kafkas() {
+    let is_no = value
+        .is_some_and(|text| ["false", "no", "off", "0"].contains(&text.to_lowercase().as_str()));
+    if is_no && !is_kafkas() {
         Err(format!("--{} takes no value: leave it out to turn it off.", option.name()))
     } else {
         Ok(())

@@ -1,6 +1,8 @@
 //! The parser of the tools whose command lines Kafka reads with joptsimple.
 //!
 //! Options may begin with one dash or two, cannot be abbreviated, and take `=value` as well as `value`.
+//! A *stray* is a word that belongs to no option. `convention::is_kafkas` says that the tool was started
+//! as one of Kafka's scripts, and must then behave exactly like it.
 
 use crate::help::{Program, Takes};
 use crate::tool::Properties;
@@ -79,20 +81,24 @@ impl Usage {
         let mut args = args.iter();
         let mut strays = Vec::new();
         while let Some(arg) = args.next() {
-            let after = given.options.last().map(|(name, _)| *name);
+            let previous_option = given.options.last().map(|(name, _)| *name);
+            // `--` ends the options.
             if arg == "--" {
                 if !convention::is_kafkas() {
-                    strays.extend(args.map(|word| (word.as_str(), after)));
+                    for word in args {
+                        strays.push((word.as_str(), previous_option));
+                    }
                 }
                 break;
             }
 
+            // `-o json` and similar spellings mean `--json`.
             if let Some(json) = guesses::json(self.program, arg, &mut args) {
                 given.options.push((json.name(), None));
                 continue;
             }
             let Some(option) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-                strays.push((arg.as_str(), after));
+                strays.push((arg.as_str(), previous_option));
                 continue;
             };
 
@@ -129,8 +135,9 @@ impl Usage {
                     if value.is_none() && is_next_a_value { args.next().cloned() } else { value }
                 }
             };
-            let value = value.map(|text| guesses::value(option, text));
-            given.options.push((option.name(), value));
+            // Convert units, and add default ports.
+            let converted = value.map(|text| guesses::value(option, text));
+            given.options.push((option.name(), converted));
         }
 
         if !given.has("help") {
@@ -156,13 +163,16 @@ impl Usage {
             );
         }
 
-        let action = words
-            .first()
-            .and_then(|(word, _)| guesses::action(self.program, word, |name| given.has(name)));
+        let action = match words.first() {
+            Some((word, _)) => guesses::action(self.program, word, |name| given.has(name)),
+            None => None,
+        };
         if let Some(action) = action {
             given.options.push((action.name(), None));
             words = &words[1..];
         }
+
+        // A single word that is left may be the topic or group to act on.
         if let [(word, _)] = words
             && let Some(name) = guesses::subject(self.program, word, |name| given.has(name))
         {
@@ -177,6 +187,7 @@ impl Usage {
                     "{stray}. If it is the cluster, put -b or --profile before it."
                 ));
             }
+            // With an action as a word, the line is not one that Kafka accepts, so it can be strict.
             if action.is_some() {
                 return Err(format!("{stray}."));
             }

@@ -40,8 +40,10 @@ pub fn run<T>(work: impl Future<Output = T>) -> T {
 }
 
 fn block_on(work: Pin<Box<dyn Future<Output = ()> + '_>>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a single-threaded runtime can always be built");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a single-threaded runtime can always be built");
     runtime.block_on(work);
     runtime.shutdown_background();
 }
@@ -290,8 +292,9 @@ impl IncludeList {
 
     /// Whether the list names `topic`. An error where the expression takes too long to tell.
     pub fn includes(&self, topic: &str) -> Result<bool, Exception> {
-        let slow = || format!("{} takes too long to match the topic {topic}.", self.text);
-        self.pattern.matches(topic).ok_or_else(|| Exception::plain(slow()))
+        self.pattern.matches(topic).ok_or_else(|| {
+            Exception::plain(format!("{} takes too long to match the topic {topic}.", self.text))
+        })
     }
 }
 

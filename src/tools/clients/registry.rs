@@ -78,8 +78,11 @@ pub fn is_named(properties: &Properties) -> bool {
 
 /// Picks from a client's properties those that are for the registry.
 pub(crate) fn registry_properties(properties: &Properties) -> Properties {
-    let is_wanted = |name: &str| has(name) || name.starts_with("config.providers");
-    properties.iter().filter(|(name, _)| is_wanted(name)).cloned().collect()
+    properties
+        .iter()
+        .filter(|(name, _)| has(name) || name.starts_with("config.providers"))
+        .cloned()
+        .collect()
 }
 
 /// A list of addresses without their users and passwords.
@@ -142,7 +145,9 @@ impl Registry {
         for (endpoint, authorization) in &self.servers {
             let mut headers = vec![("Accept", MEDIA_TYPE), ("Content-Type", MEDIA_TYPE)];
             headers.push(("Confluent-Accept-Unknown-Properties", "true"));
-            headers.extend(authorization.as_deref().map(|value| ("Authorization", value)));
+            if let Some(value) = authorization {
+                headers.push(("Authorization", value.as_str()));
+            }
             let message = Message {
                 method,
                 path: &format!("{}{target}", endpoint.url.path().trim_end_matches('/')),
@@ -165,7 +170,8 @@ impl Registry {
                     Err(Refusal { status: 0, message })
                 }
             };
-            if !matches!(outcome, Err(Refusal { status: 0 | 500.., .. })) {
+            let has_server_failed = matches!(outcome, Err(Refusal { status: 0 | 500.., .. }));
+            if !has_server_failed {
                 break;
             }
         }
@@ -181,8 +187,8 @@ impl Source for Registry {
         body: Option<&Value>,
     ) -> Result<Value, Refusal> {
         // DELETE is not retried: repeating the deletion of the latest version would delete another.
-        let pauses: &[u64] = if method == "DELETE" { &[] } else { &PAUSES_MS };
-        let mut pauses = pauses.iter().copied();
+        let pauses_ms: &[u64] = if method == "DELETE" { &[] } else { &PAUSES_MS };
+        let mut pauses = pauses_ms.iter().copied();
         loop {
             let outcome = self.try_each_server(method, target, body).await;
             match (&outcome, pauses.next()) {
@@ -233,13 +239,12 @@ fn basic(user_and_password: &str) -> String {
 
 /// Splits a URL into the URL without `USER:PASSWORD@`, and the `USER:PASSWORD` if there is one.
 fn without_user(address: &str) -> (String, Option<String>) {
-    let parts = address
-        .split_once("://")
-        .and_then(|(protocol, rest)| Some((protocol, rest.rsplit_once('@')?)));
-    match parts {
-        Some((protocol, (user, rest))) => (format!("{protocol}://{rest}"), Some(unescaped(user))),
-        None => (address.to_owned(), None),
+    if let Some((protocol, rest)) = address.split_once("://")
+        && let Some((user, location)) = rest.rsplit_once('@')
+    {
+        return (format!("{protocol}://{location}"), Some(unescaped(user)));
     }
+    (address.to_owned(), None)
 }
 
 #[cfg(test)]

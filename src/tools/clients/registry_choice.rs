@@ -2,6 +2,9 @@
 //!
 //! A schema id from another cluster's registry would give records another meaning. So the brokers
 //! and the registry must either be configured together, or not report different cluster ids.
+//!
+//! A *profile* is a stored file that names a cluster, and `vltava dev` runs a cluster on this machine.
+//! `convention::is_kafkas` says that the tool was started as one of Kafka's scripts.
 
 use std::time::Duration;
 
@@ -19,39 +22,43 @@ use vltava_schemas::catalog::Source;
 /// The time in which brokers and registries must tell their cluster.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 
-/// Returns the properties of a formatter or a reader, `own`, preceded by those of the registry that
-/// fits the cluster. `client` has the properties for the brokers.
+/// Returns `format_properties`, those of a console tool's formatter or reader, preceded by the
+/// properties of the registry that fits the cluster. `client` has the properties for the brokers, and
+/// `needs_schemas` says that the format uses a registry.
 ///
-/// If `own` names a registry itself, nothing is added, so that this registry is not sent the login
-/// for another one.
+/// If `format_properties` name a registry themselves, nothing is added, so that this registry is not
+/// sent the login for another one.
 pub fn complete(
     given: &Given,
     client: &Properties,
-    own: Properties,
+    format_properties: Properties,
     needs_schemas: bool,
 ) -> Result<Properties, Exception> {
-    if registry::is_named(&own) {
-        return Ok(own);
+    if registry::is_named(&format_properties) {
+        return Ok(format_properties);
     }
 
     let chosen = match &given.registry {
         Some(profile) => {
             let is_used = needs_schemas || given.has("json") || given.has("field");
+            // If the command line has replaced the profile's brokers, its registry may no longer fit.
             if given.is_readdressed && is_used && registry::is_named(profile) {
                 tool::run(check_profile(profile, client))?;
             }
-            // The registry on this machine is no default for the cluster of a profile.
+            // The empty address keeps a profile without a registry from getting the default one, which
+            // is on this machine.
             [vec![(URL.to_owned(), String::new())], profile.clone()].concat()
         }
         None if !needs_schemas => Vec::new(),
+        // The file of client properties names a registry. The Kafka client must not warn of these settings.
         None if registry::is_named(client) && !convention::is_kafkas() => {
             let chosen = registry::registry_properties(client);
             client_config::accept(chosen.iter().map(|(name, _)| name));
             chosen
         }
-        None => tool::run(on_this_machine(client, &own))?,
+        None => tool::run(on_this_machine(client, &format_properties))?,
     };
-    Ok([chosen, own].concat())
+    Ok([chosen, format_properties].concat())
 }
 
 /// Fails if the profile's registry reports another cluster id than the brokers do.
@@ -74,21 +81,25 @@ pub async fn on_this_machine(
     login: &Properties,
 ) -> Result<Properties, Exception> {
     let devs = Vec::from_iter(dev::running().into_iter().filter(|dev| dev.registry.is_some()));
-    let has_default_port = |url: &String| url.rsplit(':').next() == DEFAULT_URL.rsplit(':').next();
-    let default_is_dev = devs.iter().filter_map(|dev| dev.registry.as_ref()).any(has_default_port);
+    let default_port = DEFAULT_URL.rsplit(':').next();
+    let mut dev_urls = devs.iter().filter_map(|dev| dev.registry.as_ref());
+    let default_is_dev = dev_urls.any(|url| url.rsplit(':').next() == default_port);
+
     // One registry can serve several clusters, and a script for Confluent's tools may rely on that.
     if convention::is_kafkas() && !default_is_dev {
         return Ok(Vec::new());
     }
 
+    // Each id is that of a Kafka cluster. Without one from the default registry, and without another
+    // registry to choose, there is nothing to compare.
     let default_id = id_of_registry(login).await;
     if default_id.is_none() && devs.is_empty() {
         return Ok(Vec::new());
     }
 
     let brokers_id = id_of_brokers(client).await?;
-    let is_known = brokers_id.is_some() && default_id.is_some();
-    if is_known && brokers_id == default_id {
+    let are_both_known = brokers_id.is_some() && default_id.is_some();
+    if are_both_known && brokers_id == default_id {
         return Ok(Vec::new());
     }
 
@@ -97,7 +108,9 @@ pub async fn on_this_machine(
             return Ok(profile.of_registry());
         }
     }
-    if is_known || default_is_dev {
+
+    // No registry of `vltava dev` fits.
+    if are_both_known || default_is_dev {
         Err(foreign_registry(&format!("at {DEFAULT_URL}")))
     } else {
         Ok(Vec::new())

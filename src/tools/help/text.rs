@@ -35,23 +35,10 @@ impl Help<'_> {
         for program in self.path() {
             parts.push(program.name.to_owned());
             for choices in program.requirements() {
-                let last = choices.len() - 1;
-                parts.extend(choices.iter().enumerate().map(|(index, option)| {
-                    let option = option.with_value(&format!("--{}", option.name()));
-                    match (index == 0, index == last) {
-                        (true, true) => option,
-                        (true, false) => format!("({option} |"),
-                        (false, false) => format!("{option} |"),
-                        (false, true) => format!("{option})"),
-                    }
-                }));
+                parts.extend(alternatives(&choices));
             }
-            if program
-                .sections
-                .iter()
-                .flat_map(|(_, options)| *options)
-                .any(|option| !option.is_required)
-            {
+            let mut options = program.sections.iter().flat_map(|(_, options)| *options);
+            if options.any(|option| !option.is_required) {
                 parts.push("[OPTIONS]".to_owned());
             }
         }
@@ -62,17 +49,18 @@ impl Help<'_> {
         } else if !self.program.operands.is_empty() {
             parts.push(self.program.operands.to_owned());
         }
-        wrap("usage: ", parts.iter().map(String::as_str), 9, "")
+        let indent = 9;
+        wrap("usage: ", parts.iter().map(String::as_str), indent, "")
     }
 
     /// The examples, as a shell would take them.
     pub fn examples(&self) -> String {
-        let example = |(task, line): &(&str, &str)| {
+        let examples = self.program.examples.iter().map(|(task, line)| {
             // An option stays in the line of its value.
             let parts = line.replace(" --", "\n--");
             format!("  # {task}\n{}", wrap("  ", parts.lines(), 6, " \\"))
-        };
-        self.program.examples.iter().map(example).collect()
+        });
+        examples.collect()
     }
 
     /// The sub-commands, the arguments, and the options by task, each list with its title.
@@ -120,6 +108,24 @@ impl fmt::Display for Help<'_> {
         }
         Ok(())
     }
+}
+
+/// Formats options of which one is required, as `(--a |`, `--b |` and `--c)`. Each is a part of its
+/// own, so that the line can break between them. A single option gets no parentheses.
+fn alternatives(choices: &[&Opt]) -> Vec<String> {
+    let mut parts = Vec::new();
+    for (index, option) in choices.iter().enumerate() {
+        let option = option.with_value(&format!("--{}", option.name()));
+        let is_first = index == 0;
+        let is_last = index + 1 == choices.len();
+        parts.push(match (is_first, is_last) {
+            (true, true) => option,
+            (true, false) => format!("({option} |"),
+            (false, false) => format!("{option} |"),
+            (false, true) => format!("{option})"),
+        });
+    }
+    parts
 }
 
 /// Joins `parts` with spaces after `start`, in lines of at most [`COLUMNS`]. Later lines are

@@ -69,20 +69,26 @@ fn profiles_folder() -> Option<PathBuf> {
 pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> {
     let folder = profiles_folder()?;
     std::fs::create_dir_all(&folder).ok()?;
+
+    // Clean up the profiles of clusters that have stopped and whose data is deleted. The file of release
+    // 0.3.0, which has no folder, is left alone.
     for gone in
         read_all().iter().filter(|dev| !dev.is_running && !dev.has_data && dev.folder.is_some())
     {
-        // A file that stays is ignored.
+        // If this fails, the file does no harm: without its lock it is ignored.
         let _ = std::fs::remove_file(&gone.profile);
     }
 
+    // The file is named after the data directory, so a restart replaces it.
     let data = data.canonicalize().ok()?;
     let mut hasher = DefaultHasher::new();
     data.hash(&mut hasher);
     let path = folder.join(format!("{:016x}.new", hasher.finish()));
+
+    // Facts that are no client properties go into comments.
     let mut text = status.map(|address| format!("{STATUS}{address}\n")).unwrap_or_default();
-    for (start, directory) in [(FOLDER, std::env::current_dir().ok()?), (DATA, data)] {
-        text += &format!("{start}{}\n", OnOneLine(&directory.to_string_lossy()));
+    for (prefix, directory) in [(FOLDER, std::env::current_dir().ok()?), (DATA, data)] {
+        text += &format!("{prefix}{}\n", OnOneLine(&directory.to_string_lossy()));
     }
 
     let mut file =

@@ -1,4 +1,5 @@
-//! Finds, reads and checks the file of a profile. An error names file, line and cause, and never a secret.
+//! Finds, reads and checks the file of a profile, which has the client properties for one cluster. An
+//! error names file, line and cause, and never a secret.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -62,40 +63,45 @@ impl Profile {
     /// the file `is_private`. The error has the index of the property to blame, if there is one.
     pub fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
         let properties = &self.properties;
+        // With a config provider, a value may be a reference such as `${file:PATH:KEY}`.
         let has_references = property(properties, "config.providers").is_some();
         for (index, (name, value)) in properties.iter().enumerate() {
             let value = value.trim();
             let has_reference = has_references && value.contains("${");
             let is_reference = has_reference && value.starts_with("${") && value.ends_with('}');
-            let why = if let Err(why) = check_setting(name, value, has_reference) {
-                why
-            } else if properties[..index]
-                .iter()
-                .any(|(other, old)| other == name && old.trim() != value)
-            {
-                format!("{name} has another value in an earlier line")
-            } else if !is_private && !is_reference && is_secret(name, value) {
-                format!("{name} is a secret, and others may read the file: chmod 600 {}", self.path)
-            } else {
-                continue;
-            };
-            return Err((Some(index), why));
+            if let Err(why) = check_setting(name, value, has_reference) {
+                return Err((Some(index), why));
+            }
+
+            let mut earlier = properties[..index].iter();
+            if earlier.any(|(other, old)| other == name && old.trim() != value) {
+                return Err((Some(index), format!("{name} has another value in an earlier line")));
+            }
+            if !is_private && !is_reference && is_secret(name, value) {
+                let why = format!(
+                    "{name} is a secret, and others may read the file: chmod 600 {}",
+                    self.path
+                );
+                return Err((Some(index), why));
+            }
         }
 
         // References are resolved only when the profile is used.
         if has_references {
             return Ok(());
         }
-        client_config::check_security(properties).map_err(|why| {
-            // The message begins with the setting to blame, or speaks of JAAS.
-            let text =
-                format!("{why} {}", if why.contains("JAAS") { "sasl.jaas.config" } else { "" });
-            let named = properties
-                .iter()
-                .enumerate()
-                .filter_map(|(index, (name, _))| Some((text.find(name.as_str())?, index)));
-            (named.min().map(|(_, index)| index), why)
-        })
+        client_config::check_security(properties).map_err(|why| (self.blamed_by(&why), why))
+    }
+
+    /// The index of the property that the error `why` names first. An error that speaks of JAAS and
+    /// names none is about `sasl.jaas.config`.
+    fn blamed_by(&self, why: &str) -> Option<usize> {
+        let text = format!("{why} {}", if why.contains("JAAS") { "sasl.jaas.config" } else { "" });
+        let mentions = self.properties.iter().enumerate().filter_map(|(index, (name, _))| {
+            let position = text.find(name.as_str())?;
+            Some((position, index))
+        });
+        mentions.min().map(|(_, index)| index)
     }
 }
 

@@ -97,10 +97,13 @@ pub(crate) fn complete(
     verb: &str,
     line: &mut impl Line,
 ) -> Result<Option<Properties>, String> {
+    // `option` takes the command's address, and `key` is the property that has the same meaning. That is
+    // `bootstrap.servers`, except for a command that talks to a schema registry.
     let Some((option, key)) = program.address() else { return Ok(None) };
     let has_address = has_address(program, option, line);
     NAMED.get_or_init(|| naming_options(line));
 
+    // Find the name of the profile, or return if none applies.
     let mut is_remembered = false;
     let name = match line.get("profile").as_deref() {
         Some([_, _, ..]) => return Err("--profile is given twice".to_owned()),
@@ -110,6 +113,7 @@ pub(crate) fn complete(
         Some(names) => names.concat(),
         None if has_address || option.ignores_variables => return Ok(None),
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
+            // The properties in the line may name the cluster themselves.
             _ if properties_may_have(key, program, line) => return Ok(None),
             // A file with other brokers does not get the registry of the default cluster.
             [None, None] if properties_may_have(BROKERS, program, line) => return Ok(None),
@@ -138,6 +142,7 @@ pub(crate) fn complete(
                 line.add(option.name(), guesses::with_ports(&brokers));
                 return Ok(None);
             }
+            // The variable names brokers, but the command needs another kind of address.
             [None, Some(_)] => return Ok(None),
         },
     };
@@ -149,6 +154,7 @@ pub(crate) fn complete(
         line.add(option.name(), address.trim().to_owned());
     }
 
+    // Say which cluster is used before a change, and always if an earlier command has chosen it.
     let address = line.get(option.name()).or_else(|| line.get("bootstrap-controller"));
     let address = registry::without_users(&address.unwrap_or_default().join(","));
     if is_remembered || !only_reads(program, verb, line) {
@@ -185,16 +191,14 @@ fn complete_with_dev(
 /// Refuses the profile of `vltava profiles use` in the folder of a `vltava dev` that is another cluster.
 fn check_project(name: &str) -> Result<(), String> {
     let profile = Profile::load(name)?;
-    let brokers = property(&profile.properties, BROKERS).unwrap_or_default();
-    let brokers = brokers.replace("localhost", "127.0.0.1");
-    let is_same = |dev: &dev::Dev| {
-        brokers
-            .split(',')
-            .any(|broker| dev.brokers.split(',').any(|dev_broker| dev_broker == broker.trim()))
-    };
+    let configured = property(&profile.properties, BROKERS).unwrap_or_default();
+    let brokers = configured.replace("localhost", "127.0.0.1");
     let project = dev::in_project();
+    let mut dev_brokers = project.iter().flat_map(|dev| dev.brokers.split(','));
+    let is_same_cluster =
+        dev_brokers.any(|dev_broker| brokers.split(',').any(|broker| broker.trim() == dev_broker));
     match project.first() {
-        Some(dev) if !project.iter().any(is_same) => Err(format!(
+        Some(dev) if !is_same_cluster => Err(format!(
             "The profile {name} is in use, but this is the folder of a 'vltava dev'. Add --profile {name} or -b {}, \
              or run 'vltava profiles use --none'.",
             dev.brokers
@@ -233,8 +237,8 @@ pub fn as_named() -> &'static str {
 
 /// Whether the line has the address `option`, or one that takes its place.
 fn has_address(program: &Program, option: &Opt, line: &impl Line) -> bool {
-    let is_rival = |other: &&Opt| option.group.is_some() && other.group == option.group;
-    let mut rivals = program.all_options().filter(is_rival);
+    let mut rivals =
+        program.all_options().filter(|other| option.group.is_some() && other.group == option.group);
     line.get(option.name()).is_some() || rivals.any(|rival| line.get(rival.name()).is_some())
 }
 
@@ -267,16 +271,20 @@ fn files<'a>(program: &Program, line: &'a impl Line) -> impl Iterator<Item = &'a
 /// Whether the client properties in the line may have `key`. A pipe counts as having it, because
 /// it can be read only once and so cannot be inspected here.
 fn properties_may_have(key: &str, program: &Program, line: &impl Line) -> bool {
-    let is_in_file = |path: &str| match std::fs::metadata(Path::new(path)) {
+    let pairs: Vec<_> = PAIRS.into_iter().filter_map(|name| line.get(name)).flatten().collect();
+    property(&tool::properties_in(&pairs), key).is_some()
+        || files(program, line).any(|path| file_may_have(path, key))
+}
+
+fn file_may_have(path: &str, key: &str) -> bool {
+    match std::fs::metadata(Path::new(path)) {
         Ok(metadata) if !metadata.is_file() && !metadata.is_dir() => true,
         // The tool reports a file that cannot be read.
         _ => user_file::read(path).is_ok_and(|bytes| {
             vltava_config::parse_properties(&bytes)
                 .is_ok_and(|properties| property(&properties, key).is_some())
         }),
-    };
-    let pairs: Vec<_> = PAIRS.into_iter().filter_map(|name| line.get(name)).flatten().collect();
-    property(&tool::properties_in(&pairs), key).is_some() || files(program, line).any(is_in_file)
+    }
 }
 
 /// Whether the command is known to change nothing in the cluster.

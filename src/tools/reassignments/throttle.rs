@@ -47,20 +47,22 @@ pub fn moves(
     moves
 }
 
-/// Throttles the replication of `moves` to `rate` bytes a second.
+/// Throttles the replication of `moves` to `rate` bytes a second: lists the throttled replicas on each
+/// topic, and sets the rate on each broker that takes part.
 pub async fn between_brokers(
     cluster: &mut Cluster,
     moves: &Moves,
     rate: i64,
 ) -> Result<(), Exception> {
+    // Each topic has two lists of `PARTITION:BROKER`: the replicas that send, and those that receive.
     let mut topics: BTreeMap<&str, (BTreeSet<String>, BTreeSet<String>)> = BTreeMap::new();
     let mut brokers = BTreeSet::new();
-    for (partition, (sources, coming)) in moves {
+    for (partition, (sources, destinations)) in moves {
         let (leaders, followers) = topics.entry(&partition.topic).or_default();
         let throttled = |node: &NodeId| format!("{}:{node}", partition.partition);
         leaders.extend(sources.iter().map(throttled));
-        followers.extend(coming.iter().map(throttled));
-        brokers.extend(sources.iter().chain(coming).copied());
+        followers.extend(destinations.iter().map(throttled));
+        brokers.extend(sources.iter().chain(destinations).copied());
     }
 
     let mut changes = Vec::new();
@@ -70,7 +72,9 @@ pub async fn between_brokers(
     }
     let rate = Some(rate.to_string());
     let values = [(LEADER_RATE, rate.clone()), (FOLLOWER_RATE, rate)];
-    changes.extend(brokers.iter().map(|broker| change(BROKER, broker, values.clone())));
+    for broker in &brokers {
+        changes.push(change(BROKER, broker, values.clone()));
+    }
     alter(cluster, changes).await
 }
 
@@ -134,11 +138,11 @@ async fn alter(
     resources: Vec<AlterConfigsResource>,
 ) -> Result<(), Exception> {
     let by_brokers = !cluster.is_of_controllers();
-    let (brokers, others): (Vec<_>, Vec<_>) =
+    let (broker_changes, others): (Vec<_>, Vec<_>) =
         resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);
 
     let mut down = Vec::new();
-    for resource in brokers {
+    for resource in broker_changes {
         let id: NodeId = resource.resource_name.parse().unwrap_or_default();
         match cluster.node(id).await {
             Ok(node) => {

@@ -122,8 +122,12 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Parses and checks `properties`, of which the last of each name counts. Prints warnings.
+    /// Parses and checks the `properties` of a client of this kind. Of several with one name, the last
+    /// counts. Also loads certificates and logins, and resolves the bootstrap addresses. Warns of
+    /// settings that are unknown or have no effect.
     pub fn new(client: Client, properties: &Properties) -> Result<Self, Exception> {
+        // A stray backslash joins two lines. Check this first, since other errors would quote the value,
+        // which may then contain a password.
         if let Some((name, _)) = properties.iter().find(|(name, value)| has_swallowed(name, value))
         {
             return Err(Exception::plain(swallowed(name)));
@@ -139,41 +143,13 @@ impl ClientConfig {
             security: Security::default(),
             is_protected: false,
         };
-        let is_protected =
+        config.is_protected =
             protocol != Choice::Default && protocol != Choice::Given(SecurityProtocol::Plaintext);
-        config.is_protected = is_protected;
 
-        // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
-        let (own_keys, other_keys): (Vec<&Key>, Vec<&Key>) =
-            KEYS.iter().partition(|key| key.clients & client as u8 != 0);
-        for key in other_keys {
-            config.set(key, key.default_value());
-        }
-        let mut without_effect = Vec::new();
-        for key in own_keys {
-            // Kafka's tools override the serializer and deserializer classes without checking them.
-            let is_replaced = key.effect == Effect::SetByTool && key.kind == Kind::Class;
-            let text = if is_replaced { None } else { given.get(key.name) };
-            let Some(text) = text else {
-                config.set(key, key.default_value());
-                continue;
-            };
-            let value = key.parse(text).map_err(config_exception)?;
-            if !key.is_default(&value) {
-                match key.effect {
-                    Effect::Used | Effect::SetByTool => {}
-                    Effect::Refused(reason) => {
-                        return Err(invalid(key.name, text.trim(), reason));
-                    }
-                    Effect::Security if key.name == security::PROTOCOL || is_protected => {}
-                    Effect::Security | Effect::Ignored => without_effect.push(key.name),
-                }
-            }
-            config.given.insert(key.name);
-            config.set(key, Some(value));
-        }
+        let without_effect = config.set_values(&given)?;
 
         config.bootstrap = config.read_bootstrap(protocol)?;
+        // The TLS and SASL loaders also read the few settings that are not in the table.
         let setting = |name: &str| match config.values.get(name) {
             Some(value) => Some(value.to_string()),
             None if security::OWN.contains(&name) => given.get(name).cloned(),
@@ -193,6 +169,48 @@ impl ClientConfig {
         warn_once(&unknown, "were supplied but are not used yet.");
         warn_once(&without_effect, "were supplied but have no effect in this tool.");
         Ok(config)
+    }
+
+    /// Gives each setting its `given` value, or else its default. Returns the names of those that the
+    /// user has changed although they have no effect.
+    fn set_values(
+        &mut self,
+        given: &BTreeMap<String, String>,
+    ) -> Result<Vec<&'static str>, Exception> {
+        // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
+        let client_bit = self.client as u8;
+        let (own_keys, other_keys): (Vec<&Key>, Vec<&Key>) =
+            KEYS.iter().partition(|key| key.clients & client_bit != 0);
+        for key in other_keys {
+            self.set(key, key.default_value());
+        }
+
+        let mut without_effect = Vec::new();
+        for key in own_keys {
+            // Kafka's tools override the serializer and deserializer classes without checking them.
+            let is_replaced = key.effect == Effect::SetByTool && key.kind == Kind::Class;
+            let text = if is_replaced { None } else { given.get(key.name) };
+            let Some(text) = text else {
+                self.set(key, key.default_value());
+                continue;
+            };
+
+            let value = key.parse(text).map_err(config_exception)?;
+            if !key.is_default(&value) {
+                match key.effect {
+                    Effect::Used | Effect::SetByTool => {}
+                    Effect::Refused(reason) => {
+                        return Err(invalid(key.name, text.trim(), reason));
+                    }
+                    // The settings of TLS and SASL have an effect only with a protocol that uses them.
+                    Effect::Security if key.name == security::PROTOCOL || self.is_protected => {}
+                    Effect::Security | Effect::Ignored => without_effect.push(key.name),
+                }
+            }
+            self.given.insert(key.name);
+            self.set(key, Some(value));
+        }
+        Ok(without_effect)
     }
 
     fn set(&mut self, key: &Key, value: Option<Value>) {
@@ -268,10 +286,13 @@ impl ClientConfig {
     }
 }
 
-/// The warning for a node that cannot be reached, with the likely cause. `node` is negative for a bootstrap address.
+/// Returns the warning for a node that cannot be reached, with the likely cause. `node` is negative for
+/// a bootstrap address, and `is_protected` says that the client uses TLS or a login.
 fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: bool) -> String {
-    let reason = error.to_string();
-    let reason = reason.strip_prefix(address).unwrap_or(&reason).trim_start_matches(": ");
+    let text = error.to_string();
+    let reason = text.strip_prefix(address).unwrap_or(&text).trim_start_matches(": ");
+
+    // A broker that accepts a connection and then closes it often expects another protocol.
     let was_cut_off = matches!(error, ClientError::Disconnected(_)) && !reason.contains("refused");
     let cause = match node {
         _ if was_cut_off && is_protected => {
@@ -284,6 +305,7 @@ fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: b
         _ => "The broker is down, or its advertised.listeners cannot be reached from here.",
     };
 
+    // The tool was started as one of Kafka's scripts.
     if crate::convention::is_kafkas() {
         // Scripts that wait for a broker look for these words.
         return format!(

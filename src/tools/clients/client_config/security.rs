@@ -3,13 +3,14 @@
 //!
 //! Kafka's clients ignore `ssl.…` and `sasl.…` as long as `security.protocol` is `PLAINTEXT`, its default. Here they
 //! are refused unless `PLAINTEXT` was chosen expressly: a user who has forgotten `security.protocol` must not send
-//! secrets in clear text. Under Kafka's names they only get a warning.
+//! secrets in clear text. Under Kafka's names, which means started as one of Kafka's scripts, they only
+//! get a warning.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::KEYS;
-use super::{Effect, Key, config_exception, invalid};
+use super::{Effect, config_exception, invalid};
 use crate::options::Exception;
 use vltava_client::{Protection, Security};
 use vltava_config::{SecurityProtocol, java_switch, parse_value};
@@ -41,9 +42,10 @@ pub(super) fn is_secure(name: &str) -> bool {
 /// Returns the security protocol that `given` chooses. Fails if it has TLS or SASL settings but no
 /// protocol, except under Kafka's names, where that is only a warning.
 pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exception> {
-    let keys = || KEYS.iter().filter(|key| key.effect == Effect::Security);
+    let mut security_keys = KEYS.iter().filter(|key| key.effect == Effect::Security);
     if let Some(protocol) = given.get(PROTOCOL) {
-        for key in keys().filter(|key| key.name == PROTOCOL) {
+        // Validate by the table first, whose error lists the allowed values.
+        for key in security_keys.filter(|key| key.name == PROTOCOL) {
             parse_value(key.name, key.kind, key.validator, protocol).map_err(config_exception)?;
         }
         let protocol = protocol.trim();
@@ -52,14 +54,15 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
             .ok_or_else(|| invalid(PROTOCOL, protocol, "There is no such protocol."));
     }
 
-    // An unparsable value also counts as a request for security.
-    let asks_for_security = |key: &&Key| {
+    // Without a protocol, look for a setting that shows that the user expects TLS or a login. An
+    // unparsable value counts too.
+    let expecting_security = security_keys.find(|key| {
         given.get(key.name).is_some_and(|text| {
             let value = parse_value(key.name, key.kind, key.validator, text);
             !text.trim().is_empty() && !value.is_ok_and(|value| key.is_default(&value))
         })
-    };
-    match keys().find(asks_for_security) {
+    });
+    match expecting_security {
         Some(key) if crate::convention::is_kafkas() => {
             super::warn_once(
                 &[key.name],
@@ -76,7 +79,8 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
     }
 }
 
-/// Reads the TLS and SASL files and secrets that the settings name. The error says which is invalid, and why.
+/// Reads the TLS and SASL files and secrets that the settings name. `setting` returns the value of a
+/// setting by its name. The error says which is invalid, and why.
 pub(super) fn load(
     choice: Choice,
     setting: &dyn Fn(&str) -> Option<String>,
@@ -88,19 +92,21 @@ pub(super) fn load(
     }
 
     if protocol.has_sasl() && msk::is_asked(setting) {
+        // Amazon MSK's login with IAM.
         security.login = Some(Arc::new(Identity::default().login(setting, None)?));
     } else if protocol.has_sasl() {
         let name = setting("sasl.mechanism").unwrap_or_default();
         let mechanism = Mechanism::from_name(&name).ok_or_else(|| {
             format!("sasl.mechanism: there is no {name}; there are {}", names_of_all())
         })?;
-        let setting = |_: Mechanism, key: &str| match key {
+        // In Java these three are system properties, and no settings of a client.
+        let login_setting = |_: Mechanism, key: &str| match key {
             vltava_config::JAAS_FILE | sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => {
                 java_switch(key)
             }
             _ => setting(key),
         };
-        security.login = Some(Arc::new(Login::load(mechanism, &setting)?));
+        security.login = Some(Arc::new(Login::load(mechanism, &login_setting)?));
     }
     Ok(Security::new(security))
 }
