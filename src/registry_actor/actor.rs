@@ -1,5 +1,9 @@
 //! The actor of a broker's schema registry. It follows the schemas topic, and passes each change to the writer: the
 //! local one, or the one on the topic's leader.
+//!
+//! The registry keeps its schemas in a topic with one partition. A [`Place`] is that partition with its
+//! current leader and epoch. The result of a change is its HTTP answer, and the offset up to which the
+//! topic must be read to see it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -39,6 +43,7 @@ pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission
     let store = &context.schemas;
     let has_listener = context.config.load().schema_registry_listener().is_some();
     if has_listener {
+        // The first request to catch up starts the reading below.
         store.request_catch_up();
     }
 
@@ -116,6 +121,7 @@ impl Changes {
             let attempt = timeout_at(deadline, self.attempt(call, may_forward))
                 .await
                 .unwrap_or_else(|_| Err(Failure::uncertain(ErrorCode::RequestTimedOut)));
+            // `end` is the offset after the change's records.
             let failure = match attempt {
                 Ok((answer, end)) => {
                     let topic = Place::find(&self.context).map(|place| place.id.topic_id);
@@ -126,6 +132,7 @@ impl Changes {
                 Err(failure) => failure,
             };
 
+            // A failure is uncertain if the change may have been written all the same.
             was_uncertain |= failure.is_uncertain;
             let may_retry = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
             if !may_forward || !may_retry || Instant::now() + 2 * backoff.delay() >= deadline {
@@ -146,7 +153,9 @@ impl Changes {
         }
 
         if may_forward && Place::find(context).is_none() {
-            // Only a change that will be written creates the schemas topic: a restore from backup needs the name free.
+            // Only a change that will be written creates the schemas topic: a restore from backup needs
+            // the name free. So evaluate it against an empty registry first. If it writes nothing, there
+            // is no offset to wait for, and 0 stands for that.
             match work_out(call, context, Arc::default()).await {
                 Ok(outcome) if outcome.records.is_empty() => return Ok((outcome.answer, 0)),
                 Err(answer) => return Ok((answer, 0)),
@@ -158,18 +167,23 @@ impl Changes {
             Some(place) if place.leader == context.node_id => self.write(place, call).await,
             Some(place) if may_forward => {
                 self.check_software(place).await?;
-                // A heavy change gets its own connection: the leader responds in order, so it would delay others on the
-                // shared one.
-                let own_pool = if call.is_heavy.load(Ordering::Relaxed) {
+                // A heavy change, one that takes long to decide, gets its own connection: the leader
+                // responds in order, so it would delay others on the shared one.
+                let private_pool = if call.is_heavy.load(Ordering::Relaxed) {
                     Some(topic::pool(context))
                 } else {
                     None
                 };
+                let pool = private_pool.as_ref().unwrap_or(&self.pool);
+
                 let change = envelope::change(call);
-                let send = async |leader: &Connection| leader.send(&change, 0).await;
-                envelope::written(
-                    place.ask(context, own_pool.as_ref().unwrap_or(&self.pool), send).await,
-                )
+                let version = 0;
+                let response = place
+                    .ask(context, pool, async |leader: &Connection| {
+                        leader.send(&change, version).await
+                    })
+                    .await;
+                envelope::written(response)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower.into()),
         }
@@ -198,8 +212,11 @@ impl Changes {
         let is_vltava = match self.checked_leader.get() {
             Some((checked, is_vltava)) if checked == place => is_vltava,
             _ => {
-                let ask = async |leader: &Connection| identity::is_vltava(leader).await;
-                place.ask(&self.context, &self.pool, ask).await?
+                place
+                    .ask(&self.context, &self.pool, async |leader: &Connection| {
+                        identity::is_vltava(leader).await
+                    })
+                    .await?
             }
         };
         self.checked_leader.set(Some((place, is_vltava)));

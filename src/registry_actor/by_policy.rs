@@ -68,8 +68,9 @@ impl<'a> Asker<'a> {
     }
 }
 
-/// Asks the policy for the decisions that earlier attempts have lacked. Returns whether there were
-/// any, in which case the request must be evaluated again.
+/// Asks Open Policy Agent for the decisions that earlier evaluations of `call` have lacked. Returns
+/// whether there were any, in which case the request must be evaluated again. The error is the response
+/// for a policy that gives no decision.
 pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, Answer> {
     let Some(asker) = Asker::new(context, &call.caller, CLIENT_ID) else { return Ok(false) };
     let lacking: Vec<_> = {
@@ -82,11 +83,14 @@ pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, 
     };
 
     for batch in lacking.chunks(AT_ONCE) {
+        // Start all questions of a batch before waiting for any.
         let asked = batch.iter().map(|(operation, resource_type, name)| {
             asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
         });
-        for (key, verdict) in batch.iter().zip(asked.collect::<Vec<_>>()) {
+        let pending: Vec<_> = asked.collect();
+        for (key, verdict) in batch.iter().zip(pending) {
             let Some(rule) = verdict.await else {
+                // Count the request as undecided in the policy's metrics.
                 asker.policy.count(None);
                 return Err(undecided());
             };

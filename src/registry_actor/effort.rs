@@ -40,8 +40,8 @@ pub(crate) fn share(caller: &Caller, context: &Context) -> Share {
     }
 }
 
-/// Runs `work` on a thread of the caller's share, and charges the time to the quota `request_percentage`. None if
-/// it panicked.
+/// Runs `work` on one of the worker threads that the caller may use, and charges its time to the
+/// caller's quota `request_percentage`. Returns `None` if `work` has panicked.
 pub(crate) async fn work<T: Send + 'static>(
     caller: &Caller,
     context: &Arc<Context>,
@@ -49,6 +49,8 @@ pub(crate) async fn work<T: Send + 'static>(
 ) -> Option<T> {
     let client = Client::new(&caller.principal, Some(CLIENT_ID));
     let clock = &context.clock;
+
+    // A caller that is over its quota first waits out its throttle time.
     let owed_ms = context.quotas.owed(Kind::Request, client, clock.monotonic());
     if owed_ms > 0 {
         context.quotas.throttled(Kind::Request, client, owed_ms, clock.monotonic());
@@ -60,6 +62,7 @@ pub(crate) async fn work<T: Send + 'static>(
     let metered = move |job: &Job| {
         let began = Instant::now();
         let done = work(job);
+        // The quota counts in percent of one thread, so a second of work is 100.
         let percent = began.elapsed().as_secs_f64() * 100.0;
         let client = Client::new(&principal, Some(CLIENT_ID));
         node.quotas.record(Kind::Request, client, percent, node.clock.monotonic());
@@ -93,8 +96,8 @@ async fn work_out_once(
     }
     let asked = call.clone();
     let node = context.clone();
-    let deciding = move |job: &Job| {
+    let deciding = work(&call.caller, context, move |job: &Job| {
         decide(&asked, &node, &loaded.state, Effort { job: Some(job), weight_max: usize::MAX })
-    };
-    work(&call.caller, context, deciding).await.ok_or_else(broken)
+    });
+    deciding.await.ok_or_else(broken)
 }

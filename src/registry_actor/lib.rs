@@ -143,9 +143,9 @@ impl Registry {
     /// Answers a request with the rights of `caller`.
     pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
         let call = Arc::new(Asked::new(caller.clone(), request));
-        let answer =
+        let result =
             if call.request.is_change() { self.change(call).await } else { self.read(&call).await };
-        let answer = answer.unwrap_or_else(|failure| failure);
+        let answer = result.unwrap_or_else(|failure| failure);
         let counts = &self.0.schemas.counts;
         let count = if answer.status < 400 { &counts.succeeded } else { &counts.failed };
         count.fetch_add(1, Ordering::Relaxed);
@@ -180,21 +180,29 @@ impl Registry {
         // needs no writer, and works without a leader.
         if call.request.method == "POST" {
             let is_current = store.catch_up().await;
+            // `whole` is the state, once it has been read to the end of the topic.
             if let Some(loaded) = store.whole() {
                 let Outcome { answer, records, .. } = work_out(&call, &self.0, loaded).await?;
+                // A state that may be stale is trusted only for a success.
                 if records.is_empty() && (is_current || answer.status == 200) {
                     return Ok(answer);
                 }
             }
         }
 
-        let busy =
-            || Answer::error(50002, "Too many changes are waiting for the registry: try again");
-        // Wait for the user's turn, so that one user has only one change with the writer at a time.
-        let mut place = store.changes.empty(&effort::share(&call.caller, &self.0).user);
-        place.wait_for(1).await;
-        let written =
-            store.submit(call.clone(), true).ok_or_else(busy)?.await.map_err(|_| broken())?;
+        // Wait for the user's turn, so that one user has only one change with the writer at a time. The
+        // turn lasts until this function returns.
+        let mut turn = store.changes.empty(&effort::share(&call.caller, &self.0).user);
+        turn.wait_for(1).await;
+
+        let may_forward = true;
+        let Some(reply) = store.submit(call.clone(), may_forward) else {
+            return Err(Answer::error(
+                50002,
+                "Too many changes are waiting for the registry: try again",
+            ));
+        };
+        let written = reply.await.map_err(|_| broken())?;
         let (answer, _) = written.map_err(|failure| failure.answer())?;
 
         if answer.status < 300 {
@@ -207,12 +215,13 @@ impl Registry {
         Ok(answer)
     }
 
-    /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the
-    /// identity of the caller.
+    /// Creates a Kafka client that acts with the permissions of the HTTP client `caller`. Each connection
+    /// goes to the listener between brokers, and then takes on the identity of the caller.
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());
-        // True if the connection has the caller's identity already: without an envelope Kafka nodes serve it too.
+        // An anonymous caller on an open cluster needs no change of identity. That keeps the client
+        // working with Kafka nodes, which do not support such a change.
         let has_same_identity = caller.principal == Principal::anonymous()
             && self.0.authorizer.is_none()
             && self.0.audit.is_none()
@@ -239,15 +248,17 @@ impl Registry {
     pub fn families(&self) -> Vec<Family> {
         let store = &self.0.schemas;
         let counts = &self.0.schemas.counts;
+        // The first use of the registry asks it to catch up with its topic.
         if *store.catch_up_requests.borrow() == 0 {
             return Vec::new();
         }
 
         let leads = topic::Place::find(&self.0).is_some_and(|place| place.leader == self.0.node_id);
-        let role = f64::from(u8::from(leads));
+        let role = if leads { 1.0 } else { 0.0 };
         let loaded = store.loaded();
         let subjects = loaded.state.subject_count();
         let schemas = loaded.state.schema_count();
+
         #[rustfmt::skip]
         let gauges = [
             ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),
@@ -265,6 +276,7 @@ impl Registry {
             ("vltava_schema_registry_refused_batches_total", "Batches refused for their schema ids.", &counts.refused_batches),
             ("vltava_schema_registry_unreadable_records_total", "Unreadable records of the schemas topic that were skipped.", &counts.unreadable),
         ];
+
         let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value));
         let counters = counters.map(|(name, help, count)| {
             Family::counter(name, help, count.load(Ordering::Relaxed) as f64)

@@ -1,6 +1,8 @@
 //! Follows the schemas topic, and serves the requests to catch up with it.
 //!
 //! The leader reads its own log. Every other broker is a consumer of the leader, which may be a Kafka node.
+//! A [`Place`] is the topic's only partition with its leader and epoch. [`Loaded`] is the registry's
+//! state, with the topic id that it was read from and the `next` offset to read.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -73,12 +75,14 @@ async fn back_off(context: &Context, place: Option<Place>, backoff: &mut Backoff
     }
 }
 
-/// Reads once from the schemas topic, and applies the records to the state.
+/// Reads once from the schemas topic, and applies the records to the state. If the topic was re-created
+/// or has lost records, it resets the state instead, so that the next call reads from the start.
 async fn read_once(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), ApiError> {
     let store = &context.schemas;
     let topic = Some(place.id.topic_id);
     let before = store.loaded();
 
+    // Starting over is handled like a read that is out of range: both need the log start offset.
     let restart = async || offset(context, pool, place, EARLIEST).await.map(Read::OutOfRange);
     let read = if before.topic != topic {
         restart().await?
@@ -126,7 +130,8 @@ fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded
     Ok(loaded)
 }
 
-/// Reads committed batches of this broker's replica, or waits a while for some.
+/// Reads committed batches from the offset `from` on, from this broker's own replica, which must be the
+/// leader. If there are none, it waits a while for an append, and returns no bytes.
 async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Bytes, ApiError> {
     let replica = context.replica(&place.id)?;
     replica.check_leader(place.epoch)?;
@@ -136,17 +141,17 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
         return Err(ErrorCode::OffsetOutOfRange.into());
     }
 
-    let reading = move || {
-        let slice = view.read(from, READ_BYTES as usize, true, end).map_err(|error| match error
-            .code()
-        {
-            ErrorCode::CorruptMessage => replica.report_damage(from, &error),
-            code => code,
-        })?;
-        slice.to_vec().map_err(|_| ErrorCode::KafkaStorageError)
-    };
     let batches = if from < end {
-        spawn_blocking(reading).await.unwrap_or(Err(ErrorCode::UnknownServerError))?
+        let reading = spawn_blocking(move || {
+            let at_least_one_batch = true;
+            let read = view.read(from, READ_BYTES as usize, at_least_one_batch, end);
+            let slice = read.map_err(|error| match error.code() {
+                ErrorCode::CorruptMessage => replica.report_damage(from, &error),
+                code => code,
+            })?;
+            slice.to_vec().map_err(|_| ErrorCode::KafkaStorageError)
+        });
+        reading.await.unwrap_or(Err(ErrorCode::UnknownServerError))?
     } else {
         Vec::new()
     };
@@ -172,8 +177,10 @@ impl Broker for Leader<'_> {
         request: &R,
         version_max: i16,
     ) -> Result<R::Response, ClientError> {
-        let ask = async |leader: &Connection| leader.ask_up_to(request, version_max).await;
-        self.place.ask(self.context, self.pool, ask).await.map_err(ClientError::Api)
+        let answer = self.place.ask(self.context, self.pool, async |leader: &Connection| {
+            leader.ask_up_to(request, version_max).await
+        });
+        answer.await.map_err(ClientError::Api)
     }
 }
 
@@ -202,7 +209,8 @@ fn only_result<T>(mut results: Results<T>) -> Result<T, ApiError> {
     result.map_err(|error| ApiError { message: Some(error.to_string()), code: error.into() })
 }
 
-/// The start offset of the schemas topic, or the end offset of its committed records.
+/// Returns the start offset of the schemas topic if `timestamp` is `EARLIEST`, and otherwise the end
+/// offset of its committed records. Asks the leader, unless this broker leads.
 async fn offset(
     context: &Context,
     pool: &Pool,
@@ -219,6 +227,7 @@ async fn offset(
         }
         return match timestamp {
             EARLIEST => Ok(view.log_start_offset()),
+            // A new leader's high watermark may be behind what its predecessor has committed.
             _ if replica.knows_committed() => Ok(view.high_watermark()),
             _ => Err(ErrorCode::OffsetNotAvailable.into()),
         };
@@ -251,6 +260,7 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
         let asked_at = Instant::now();
         let end = match place {
             Some(place) => offset(context, &pool, place, LATEST).await,
+            // The topic does not exist, so the registry is empty.
             None => Ok(0),
         };
         let Ok(end) = end else {
@@ -260,11 +270,13 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
         backoff.reset();
 
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
+        // After a timeout the requests stay open, and the next round asks again.
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
             loaded.is_whole.store(true, Ordering::Release);
             store.note_confirmed(asked_at);
             store.fulfilled.send_replace(request);
         }
+        // Limit the rate of queries to another broker.
         if place.is_some_and(|place| place.leader != context.node_id) {
             sleep(QUERY_INTERVAL).await;
         }

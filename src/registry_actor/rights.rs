@@ -145,6 +145,7 @@ impl<'a> Acls<'a> {
         }
 
         let principal = self.call.caller.principal.as_str();
+        // The line has the format of Kafka's authorizer log. It is built only if its level is enabled.
         let is_allowed = rule.is_allowed();
         let operation = action.operation.name();
         let kind = action.resource_type.spelled();
@@ -152,8 +153,9 @@ impl<'a> Acls<'a> {
         let host = &self.host;
         let name = OnOneLine(action.name);
         let line = |verdict: &str| {
-            let through = self.sender().through(rule);
-            let through = through
+            let through = self
+                .sender()
+                .through(rule)
                 .map(|principal| format!(" through {}", OnOneLine(&principal)))
                 .unwrap_or_default();
             format!(
@@ -229,10 +231,11 @@ fn weight(rule: &Rule<'_>) -> u8 {
 }
 
 impl Rights for Acls<'_> {
-    /// Decides by the ACLs or the policy, and records the decision.
+    /// Whether the sender may do what `need` says to `subject`, or to the whole registry if that is
+    /// `None`. Decides by the ACLs or the policy, and records the decision.
     fn may(&self, need: Need, subject: Option<&str>) -> bool {
         let Some(authorizer) = &self.context.authorizer else { return true };
-        // Without a subject the request is about the whole registry, which anybody may read.
+        // Anybody may read about the whole registry. Changing it needs AlterConfigs on the cluster.
         let Some(subject) = subject else {
             if need == Need::Read {
                 return true;

@@ -41,14 +41,13 @@ impl Place {
     /// Sends a request to the schemas topic's leader, and waits only as long as that broker leads.
     ///
     /// # Errors
-    /// `LEADER_NOT_AVAILABLE` if nothing was sent.
+    /// `LEADER_NOT_AVAILABLE` if nothing was sent, and `NETWORK_EXCEPTION` if the request may have arrived.
     pub(crate) async fn ask<T>(
         self,
         context: &Context,
         pool: &Pool,
         ask: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
     ) -> Result<T, ApiError> {
-        let unsent = |why: String| ApiError::new(ErrorCode::LeaderNotAvailable, why);
         let address = address_of(context, self.leader)
             .ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
 
@@ -72,6 +71,11 @@ impl Place {
     }
 }
 
+/// The error for a request that has certainly not reached the leader.
+fn unsent(why: String) -> ApiError {
+    ApiError::new(ErrorCode::LeaderNotAvailable, why)
+}
+
 /// The address of a broker for other brokers.
 pub(crate) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
     let image = context.image.load();
@@ -92,7 +96,8 @@ pub(crate) fn pool(context: &Context) -> Pool {
     })
 }
 
-/// Creates the schemas topic, and waits until the metadata has it.
+/// Creates the schemas topic, with fewer replicas than configured if the cluster has too few brokers,
+/// and waits until this broker's metadata has it.
 pub(crate) async fn create(context: &Context) -> Result<(), ApiError> {
     let mut topic = schemas_topic(&context.config.load());
     // Brokers that are down count too, because the replication factor is permanent.
@@ -110,6 +115,7 @@ pub(crate) async fn create(context: &Context) -> Result<(), ApiError> {
     let name = topic.name.clone();
     for result in node_topics::request(context, topic).await?.topics {
         match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            // Another broker may have created it at the same time.
             ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
             code => {
                 let why = result.error_message.unwrap_or_else(|| code.message().to_owned());

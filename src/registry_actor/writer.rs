@@ -35,7 +35,7 @@ pub(crate) enum Step {
 #[derive(Default)]
 pub(crate) struct Writer {
     /// The partition leadership (leader and epoch) during which all appends of this writer have succeeded.
-    settled: Option<Place>,
+    certain_in: Option<Place>,
 }
 
 impl Writer {
@@ -54,6 +54,8 @@ impl Writer {
         let end = loaded.next;
 
         let outcome = match decided {
+            // The state is the same if it comes from the same reading of the topic, which shares one
+            // `is_whole` flag, and ends at the same offset.
             Some((basis, outcome))
                 if Arc::ptr_eq(&basis.is_whole, &loaded.is_whole) && basis.next == end =>
             {
@@ -61,6 +63,7 @@ impl Writer {
             }
             _ if call.is_heavy.load(Ordering::Relaxed) => return Ok(Step::Heavy(loaded)),
             _ => {
+                // Try to decide it here, within the limits of a light change.
                 let asked = call.clone();
                 let node = context.clone();
                 let latest = loaded.clone();
@@ -71,6 +74,7 @@ impl Writer {
                 match store.writer.run((), LIGHT_TIME_MAX, deciding).await {
                     Some(outcome) if outcome.is_cut_short => return Ok(Step::Heavy(loaded)),
                     Some(outcome) => outcome,
+                    // The evaluation has panicked.
                     None => return Ok(Step::Done(broken(), end)),
                 }
             }
@@ -99,8 +103,8 @@ impl Writer {
         Ok(Step::Done(outcome.answer, end))
     }
 
-    /// Makes sure that the registry state includes the whole log, and that no deleted record can come back. Returns
-    /// that state: the store may have another one a moment later.
+    /// Makes sure that the registry state includes the whole log, and that no deleted record can come
+    /// back. Returns the leader's replica, and that state: the store may have another one a moment later.
     pub(crate) async fn prepare(
         &mut self,
         context: &Context,
@@ -111,13 +115,15 @@ impl Writer {
         replica.check_leader(place.epoch)?;
         check_topic(context, &replica)?;
 
-        // Unless all appends in this epoch are known to have succeeded, a no-op record settles them.
+        // Unless all appends in this epoch are known to have succeeded, commit a no-op record first. Any
+        // earlier append is then either in the log before it, or never will be.
         let mut records =
-            if self.settled == Some(place) { Vec::new() } else { vec![Record::noop()] };
+            if self.certain_in == Some(place) { Vec::new() } else { vec![Record::noop()] };
         loop {
             if !records.is_empty() {
                 let batch = batch(context, &replica, &records)?;
                 let committed = self.commit(place, &replica, batch, records.len()).await;
+                // Drop the mark of an uncertain outcome: the caller's own change has not been written.
                 committed.map_err(|failure| failure.error)?;
             }
 
@@ -130,6 +136,9 @@ impl Writer {
                 let why = "the topic has lost records, and is being read again";
                 return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
             }
+
+            // Another registry may have deleted records with differently encoded keys, which compaction
+            // would keep. Write tombstones that match, and read again.
             records = loaded.state.repairs();
             if records.is_empty() {
                 return Ok((replica, loaded));
@@ -149,15 +158,16 @@ impl Writer {
             return Err(ErrorCode::NotEnoughReplicas.into());
         }
 
-        // If the outcome stays unknown, or this future is dropped, the next change must settle it.
-        self.settled = None;
+        // If the outcome stays unknown, or this future is dropped, the next change must first commit a
+        // no-op record.
+        self.certain_in = None;
         let (reply, answer) = oneshot::channel();
         let append = Append { leader_epoch: place.epoch, ..Append::from_client(batch, reply) };
         replica.append(append).map_err(Failure::uncertain)?;
         let answer =
             answer.await.map_err(|_| Failure::uncertain(ErrorCode::NotLeaderOrFollower))?;
         let appended = answer.map_err(Failure::uncertain)?;
-        self.settled = Some(place);
+        self.certain_in = Some(place);
         Ok(appended.base_offset + count as Offset)
     }
 }
