@@ -110,7 +110,8 @@ impl Plan {
             (Kind::Offsets(lost), None) => plan.plan_offsets(cluster, lost).await?,
             _ => {
                 return Err(refusal(
-                    "only an act that has hit the records of one topic takes another name",
+                    "--as is only for an act that has deleted the records of exactly one \
+                         topic: leave it out",
                 ));
             }
         }
@@ -306,7 +307,10 @@ impl Plan {
             extra_steps.extend(new_steps);
             newer_plan = self.replan(cluster).await?;
             if newer_plan.is_none() {
-                return Err(refusal("the act has left the list, so its undo is not proved"));
+                return Err(refusal(
+                    "the act is no longer in the list of `vltava undo`, so its undo is not \
+                     proved: check the restored topics",
+                ));
             }
         }
         Err(refusal("others keep changing these topics: run the command again"))
