@@ -213,7 +213,10 @@ impl<'a> Switcher<'a> {
             if known_switches.all(|switch| switch.serial < serial) {
                 return Ok(true);
             }
-            return Err(refusal("The clusters are at another switch."));
+            return Err(refusal(
+                "The destination does not show this switch, so it cannot be cancelled. Another \
+                 switch may have begun since.",
+            ));
         };
         if !matches!(current.stage, Stage::Awaiting | Stage::Cancelled) {
             return Ok(false);

@@ -195,7 +195,10 @@ impl Switcher<'_> {
         // The producers were fetched from the coordinators that existed then. Their number changes
         // when the first transaction creates the topic of the transaction state.
         if earlier_coordinator_count != sides.source.coordinator_epochs.len() {
-            return Err(refusal("The source has just got its first transaction."));
+            return Err(refusal(
+                "The source has created its transaction coordinators during the switch, so \
+                 their producers must be read again.",
+            ));
         }
 
         let least_lead = 0;
