@@ -84,8 +84,14 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     for line in lines {
         values.push(serde_json::from_str(line).unwrap_or_else(|_| line.to_owned()));
     }
-    if values.is_empty() || encode(&values).len() > ORDER_BYTES_MAX / 2 {
-        return Err(wrong(&format!("it needs values, of at most {} bytes", ORDER_BYTES_MAX / 2)));
+    if values.is_empty() {
+        return Err(wrong("it has no values: write one in each line"));
+    }
+    if encode(&values).len() > ORDER_BYTES_MAX / 2 {
+        return Err(wrong(&format!(
+            "its values may have at most {} bytes: divide them among several runs",
+            ORDER_BYTES_MAX / 2
+        )));
     }
     Ok(Task::Erase {
         columns: parsed.values("column").to_vec(),

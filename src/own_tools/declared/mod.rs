@@ -114,7 +114,10 @@ pub(crate) fn apply(args: &[String]) -> i32 {
             }
             say(&plan.text());
         }
-        Err(Failure::new("somebody else changes the same things meanwhile"))
+        Err(Failure::new(
+            "the cluster still differs from the files after several rounds: somebody else may \
+             be changing the same things. Run the command again",
+        ))
     })
 }
 

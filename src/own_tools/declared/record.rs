@@ -79,7 +79,8 @@ impl Record {
             let (Ok((item_owner, item)), Ok(overrides)) = (key, serde_json::from_slice(&value))
             else {
                 return Err(Failure::new(format!(
-                    "{topic} has records of another program, or of a later release"
+                    "{topic} has records of another program, or of a later release: name \
+                         another topic with --state-topic, or use that release"
                 )));
             };
             if item_owner == owner {

@@ -282,14 +282,18 @@ impl Wanted {
             let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
             // The cluster resource has one fixed name in Kafka, which the files may leave out.
             let name = or_default(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
-            if name.is_empty()
-                || acl.operations.is_empty()
-                || (is_cluster && name != "kafka-cluster")
-            {
-                return Err((
-                    line,
-                    "an ACL needs operations, and a name unless it is for the cluster".to_owned(),
-                ));
+            if name.is_empty() {
+                let why = "an ACL needs a name, unless it is for the cluster";
+                return Err((line, why.to_owned()));
+            }
+            if acl.operations.is_empty() {
+                let why = "an ACL needs operations, such as [Read, Describe]";
+                return Err((line, why.to_owned()));
+            }
+            if is_cluster && name != "kafka-cluster" {
+                let why =
+                    format!("an ACL for the cluster cannot have the name '{name}': leave it out");
+                return Err((line, why));
             }
 
             for operation in acl.operations {
@@ -385,7 +389,9 @@ fn setting_text(value: &Value) -> Result<String, String> {
         }
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         Value::Null | Value::Object(_) => {
-            Err("a setting has one name with dots, and a value or a list".to_owned())
+            Err("a setting needs a value or a list, not null or a mapping: write its name with \
+                 dots, as in retention.ms: 1000"
+                .to_owned())
         }
     }
 }

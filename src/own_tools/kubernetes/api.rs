@@ -42,7 +42,12 @@ impl Kubernetes {
         let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
         let namespace = api
             .namespace()
-            .ok_or_else(|| Failure::new("this command runs in a pod, with a service account"))?
+            .ok_or_else(|| {
+                Failure::new(
+                    "the namespace is unknown: this command must run in a pod that has a service \
+                 account",
+                )
+            })?
             .to_owned();
         Ok(Self { namespace, api })
     }

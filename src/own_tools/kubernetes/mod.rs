@@ -104,7 +104,9 @@ impl Job {
     async fn read_record(&self) -> Result<(), Failure> {
         let stored = Record::read(&self.kubernetes, &self.plan).await?;
         ensure(stored.is_some() || !self.plan.is_current(), || {
-            "the Job has lost its rights".to_owned()
+            "the Job may not read the ConfigMap in which earlier Jobs have noted their \
+                 changes: check the Role of its service account"
+                .to_owned()
         })?;
         self.is_recording.set(stored.is_some());
         self.record.replace(stored.unwrap_or_default());

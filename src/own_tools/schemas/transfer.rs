@@ -200,7 +200,9 @@ impl Run<'_> {
             Failure::new(format!("{file} is not an export of schemas: {error}"))
         })?;
         if export.layout != LAYOUT {
-            return Err(Failure::new(format!("{file} is from a later release")));
+            return Err(Failure::new(format!(
+                "{file} is from a later release of Vltava: import it with that release"
+            )));
         }
 
         let (present, _) = self.versions().await?;

@@ -59,12 +59,17 @@ pub(super) async fn switch(
     let sides = Sides { source: source_side, destination: questions::side(cluster).await? };
 
     let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
-    if sides.source.id == sides.destination.id
-        || topics.iter().any(|described| described.mirror.source_cluster != sides.source.id)
-    {
-        let id = &sides.source.id;
+    let id = &sides.source.id;
+    if *id == sides.destination.id {
         return Err(Failure::new(format!(
-            "the cluster {id} is not the source of '{name}', or has this cluster's id"
+            "the cluster {id} has this cluster's id, and so cannot be the source of '{name}': \
+             check the source's address"
+        )));
+    }
+    if topics.iter().any(|described| described.mirror.source_cluster != *id) {
+        return Err(Failure::new(format!(
+            "the cluster {id} is not the source of '{name}': its topics were mirrored from \
+             another cluster. Check the source's address"
         )));
     }
 
