@@ -56,7 +56,7 @@ pub(super) const DEV: Program = Program::new("vltava dev",
             opt("--test",
                 "Run for the tests of an application: on free ports, in a temporary directory, until the input \
                  closes. Prints a line of JSON when it serves, and answers each line of input, such as 'kill 1' or \
-                 'fail Produce lose times=1'. See docs/test-commands.md."),
+                 'fail Produce lose times=1'. See docs/reference/test-commands.md."),
             opt("--from DIR", "With --test: start from a copy of the cluster that the command 'save DIR' has written."),
             opt("--user NAME=PASSWORD", "With --test: create a SCRAM user, and require a login. Can be repeated."),
             opt("--refuse-unknown", "With --test: do not start if --override names an unknown setting."),

@@ -1,4 +1,4 @@
-//! The reference page of all settings, `docs/configuration.md`, from the tables of keys.
+//! The reference page of all settings, `docs/reference/configuration.md`, from the tables of keys.
 
 use crate::keys::{
     BROKER, CLIENT_METRICS, Effect, Fallback, GROUP, Key, OWN, QUOTA, TOPIC, UpdateMode, Validator,
@@ -157,16 +157,20 @@ mod tests {
     fn the_page_in_the_repository_is_this_one() {
         let page = page();
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            std::fs::write(vltava_testing::repository_file("docs/configuration.md"), &page)
-                .expect("it can be written");
+            std::fs::write(
+                vltava_testing::repository_file("docs/reference/configuration.md"),
+                &page,
+            )
+            .expect("it can be written");
         }
-        let written =
-            std::fs::read_to_string(vltava_testing::repository_file("docs/configuration.md"))
-                .unwrap_or_default();
+        let written = std::fs::read_to_string(vltava_testing::repository_file(
+            "docs/reference/configuration.md",
+        ))
+        .unwrap_or_default();
         let differs = page.lines().zip(written.lines()).find(|(new, old)| new != old);
         assert!(
             page == written,
-            "`UPDATE_GOLDENFILES=1 cargo test -p vltava-config reference` writes docs/configuration.md anew. It differs \
+            "`UPDATE_GOLDENFILES=1 cargo test -p vltava-config reference` writes docs/reference/configuration.md anew. It differs \
              in {differs:?}"
         );
     }

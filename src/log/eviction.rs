@@ -2,7 +2,7 @@
 //!
 //! Nobody reads a follower's records, but with three replicas they fill two thirds of a broker's page cache, and push
 //! out the records that consumers of its own partitions read. New pages also cost more than used ones, above all in a
-//! virtual machine: see docs/performance.md.
+//! virtual machine: see docs/reference/performance.md.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -446,7 +446,7 @@ mod tests {
             format!("| {lacked_by} | {harm} | {rule} | {remedy} |\n")
         };
         let table = ALL.map(row).concat();
-        let page = std::fs::read_to_string("../../docs/upgrading.md").unwrap();
-        assert!(page.contains(&table), "docs/upgrading.md must have:\n{table}");
+        let page = std::fs::read_to_string("../../docs/run/upgrading.md").unwrap();
+        assert!(page.contains(&table), "docs/run/upgrading.md must have:\n{table}");
     }
 }

@@ -45,7 +45,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// The standard text. A few are Kafka's, because programs match them: see `docs/messages.md`.
+            /// The standard text. A few are Kafka's, because programs match them: see `docs/reference/messages.md`.
             pub const fn message(self) -> &'static str {
                 match self {
                     $(Self::$name => $message,)*

@@ -1,6 +1,6 @@
 //! The conditions of a node as values: THE ONE LIST for the status, `roll`, `drain`, the console, the log and the
 //! alerts. Verdicts depend on the code and the severity; the text is only for people. `node::conditions` looks for
-//! them, and docs/conditions.md has a row for each.
+//! them, and docs/run/conditions.md has a row for each.
 //!
 //! A tool asks with the empty field [`tag::REPORT`], and gets the problems there as JSON. Tools of earlier releases do
 //! not ask, and get the texts in three fields, by their severity.

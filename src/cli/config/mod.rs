@@ -184,11 +184,11 @@ fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
         );
     }
     for problem in rehearsal.missing_keys {
-        findings.error(problem, "look at Vault and the settings vault.*: see docs/vault.md");
+        findings.error(problem, "look at Vault and the settings vault.*: see docs/secure/vault.md");
     }
     if let Some((are_settings_wrong, why)) = rehearsal.directory {
         if are_settings_wrong {
-            findings.error(why, "correct the settings ldap.*: see docs/ldap.md");
+            findings.error(why, "correct the settings ldap.*: see docs/secure/ldap.md");
         } else {
             findings.warning(
                 format!("the directory does not answer: {why}"),
@@ -197,7 +197,7 @@ fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
         }
     }
     for warning in rehearsal.warnings {
-        findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");
+        findings.warning(warning, "correct it or leave it out: see docs/run/tiered-storage.md");
     }
 }
 

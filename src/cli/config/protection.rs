@@ -31,7 +31,7 @@ pub(super) fn check(
                 are_listeners_ok = false;
                 findings.error(
                     format!("the listener {} cannot be protected: {why}", listener.name),
-                    "docs/security.md has a working example; `vltava dev --secure` makes one",
+                    "docs/secure/security.md has a working example; `vltava dev --secure` makes one",
                 );
             }
         }

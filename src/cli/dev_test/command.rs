@@ -25,7 +25,7 @@ const FORMS: [&str; 14] = [
     "save DIR",
 ];
 
-/// A line of input. docs/test-commands.md describes each command.
+/// A line of input. docs/reference/test-commands.md describes each command.
 #[derive(Debug)]
 pub(super) enum Command {
     Nodes,

@@ -2,7 +2,7 @@
 //! standard input.
 //!
 //! Standard output has one line of JSON when the cluster serves, and one for each command. Nothing else is printed.
-//! docs/test-commands.md is the reference.
+//! docs/reference/test-commands.md is the reference.
 //!
 //! * `command` parses a line, and `cluster` runs it, with `topics` for the commands about topics.
 //! * `process` is one node as its parent sees it, and `child` is the node's own process.

@@ -1,6 +1,6 @@
 //! The settings of one group.
 //!
-//! Those with the mark `Own` are for share group features beyond Kafka's. `docs/queues.md` describes them.
+//! Those with the mark `Own` are for share group features beyond Kafka's. `docs/develop/queues.md` describes them.
 //!
 //! A table and nothing else: `name: type = default, allowed values, importance, how it may change, [marks],
 //! documentation`.

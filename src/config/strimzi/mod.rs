@@ -129,7 +129,7 @@ pub fn complete(
 ) -> Result<Vec<String>, String> {
     if !is_from_operator(settings) {
         return Err(format!(
-            "config.providers lacks {SECRETS}: this release of Strimzi is too old, see docs/strimzi.md"
+            "config.providers lacks {SECRETS}: this release of Strimzi is too old, see docs/start/strimzi.md"
         ));
     }
 

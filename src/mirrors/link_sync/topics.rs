@@ -49,7 +49,7 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
                     round.outcome.skipped += 1;
                 }
                 if let Some(rival) = rival {
-                    round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/hub.md, or name it in mirror.topics.exclude."));
+                    round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/join/hub.md, or name it in mirror.topics.exclude."));
                 }
             } else if round.outcome.copied < STARTS_MAX {
                 missing.push(name);

@@ -204,7 +204,7 @@ impl Settings {
             key.starts_with("ssl.") || IGNORED.iter().any(|start| key.starts_with(start))
         };
         match unread.0.keys().find(|key| !is_known(key)) {
-            Some(key) => Err(format!("ldap.{key} is not supported: see docs/ldap.md")),
+            Some(key) => Err(format!("ldap.{key} is not supported: see docs/secure/ldap.md")),
             None => Ok(settings),
         }
     }

@@ -173,7 +173,10 @@ impl Outlook {
     pub fn problems(self) -> Vec<Problem> {
         let problem = |code: Code, text: &str, users: BTreeSet<String>| {
             let users = Vec::from_iter(users).join(", ");
-            code.problem(format!("{}. It concerns {users} (docs/certificates.md)", OnOneLine(text)))
+            code.problem(format!(
+                "{}. It concerns {users} (docs/secure/certificates.md)",
+                OnOneLine(text)
+            ))
         };
 
         let mut problems = Vec::new();

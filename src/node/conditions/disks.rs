@@ -68,7 +68,7 @@ impl Disk {
             self.is_full = is_full || volume.free == 0;
             let space_warning = self.growth.step(volume, parts.clock.monotonic()).map(|state| {
                 Code::DiskFills.problem(format!(
-                    "the disk of {path} is running out of room: {state} (docs/conditions.md)"
+                    "the disk of {path} is running out of room: {state} (docs/run/conditions.md)"
                 ))
             });
             self.warnings = space_warning.into_iter().chain(inode_warning).collect();
@@ -86,7 +86,7 @@ fn check_inodes(path: &Path) -> Option<Problem> {
         return None;
     }
     Some(Code::DiskFills.problem(format!(
-        "the disk of {} is running out of inodes: it has room for {} more files (docs/conditions.md)",
+        "the disk of {} is running out of inodes: it has room for {} more files (docs/run/conditions.md)",
         path.display(),
         disk.f_ffree
     )))

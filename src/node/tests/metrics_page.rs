@@ -1,4 +1,4 @@
-//! The tables of series in `docs/metrics.md` are those of a node that has every series. The text around them is written
+//! The tables of series in `docs/reference/metrics.md` are those of a node that has every series. The text around them is written
 //! by hand, and stays.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use vltava_quotas::{Client, Kind};
 use vltava_requests::api::policy::Policy;
 use vltava_testing::{repository_file, until};
 
-const PAGE: &str = "docs/metrics.md";
+const PAGE: &str = "docs/reference/metrics.md";
 const HEAD: &str = "| series | labels | what |\n|---|---|---|\n";
 
 /// The headings of the tables, with the prefixes of their series' names. The longest matching prefix counts.
@@ -266,7 +266,7 @@ fn the_page_has_the_series_of_a_node() {
     let differs = page.lines().zip(written.lines()).find(|(new, old)| new != old);
     assert!(
         page == written,
-        "`UPDATE_GOLDENFILES=1 cargo test -p vltava-node metrics_page` writes the tables of docs/metrics.md again. \
+        "`UPDATE_GOLDENFILES=1 cargo test -p vltava-node metrics_page` writes the tables of docs/reference/metrics.md again. \
          They differ in {differs:?}"
     );
 }

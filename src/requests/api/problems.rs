@@ -96,7 +96,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
         let why = wait.why;
         let problem = Code::SchemaAwaited
             .problem(format!(
-                "readers of masked fields wait in {place} (docs/masked-fields.md): {why}"
+                "readers of masked fields wait in {place} (docs/secure/masked-fields.md): {why}"
             ))
             .of_topic(&partition.topic, "readers of masked fields wait for a schema");
         problems.push(problem);
@@ -152,7 +152,7 @@ fn unreadable_problem(context: &Context) -> Option<Problem> {
     let names = unreadable(&context.partitions, context.logs.as_ref()?, since);
     let count = names.len();
     let text = format!(
-        "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/undo.md): {}",
+        "{count} notes for undo or entries of the metadata cannot be read, and are kept (docs/recover/undo.md): {}",
         list_names(names)
     );
     (count > 0).then(|| Code::Unreadable.problem(text))
@@ -207,14 +207,14 @@ pub fn of_switches(image: &Image) -> Option<String> {
     if let Some((peer, switch)) = switches::under_way(image) {
         let what = switch.stage.words();
         return Some(format!(
-            "the cluster {what} the cluster {peer}: finish the switch, or take it back (docs/switching.md)"
+            "the cluster {what} the cluster {peer}: finish the switch, or take it back (docs/join/switching.md)"
         ));
     }
 
     let (_, fence) = switches::fences(image).next()?;
     let topics = vltava_protocol::text::counted(switches::fences(image).count(), "topic");
     Some(format!(
-        "the cluster {} has taken over {topics}: writes are refused here, and the records are kept (docs/switching.md)",
+        "the cluster {} has taken over {topics}: writes are refused here, and the records are kept (docs/join/switching.md)",
         fence.peer
     ))
 }

@@ -222,7 +222,7 @@ fn problem(code: Code, topic: &str, text: &str) -> Problem {
     let text = text.replace(char::is_control, " ");
     // The summary must not name the topic, and the details may have paths with its name.
     let state = text.split(": ").next().unwrap_or_default();
-    code.problem(format!("the table of {topic} (docs/tables.md) {text}"))
+    code.problem(format!("the table of {topic} (docs/lake/tables.md) {text}"))
         .of_topic(topic, format!("a table {state}"))
 }
 

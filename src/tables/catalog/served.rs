@@ -59,8 +59,7 @@ impl Reader<'_> {
     /// answer, or the error to send.
     async fn route(&self, head: &Head) -> Result<Vec<u8>, Answer> {
         if !matches!(head.method.as_str(), "GET" | "HEAD") {
-            let why =
-                "This catalog is only for reading, and gives out no tokens: see docs/tables.md";
+            let why = "This catalog is only for reading, and gives out no tokens: see docs/lake/tables.md";
             return Err(error(403, "ForbiddenException", why));
         }
 

@@ -1,4 +1,4 @@
-//! Records and administration over HTTP, with Confluent's REST interface. `docs/http.md` lists the routes.
+//! Records and administration over HTTP, with Confluent's REST interface. `docs/develop/http.md` lists the routes.
 //!
 //! Each call becomes requests of Kafka's protocol in the name of its user. So the handlers, the authorizer, the quotas
 //! and the audit log see them like those of any other client.

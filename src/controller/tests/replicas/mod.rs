@@ -1,5 +1,5 @@
 //! The histories of one partition, with the real controller and the real machines of leaders: all of them within small
-//! bounds, and random ones beyond. See docs/model-checking.md.
+//! bounds, and random ones beyond. See docs/contribute/model-checking.md.
 //!
 //! `steps` has the events, and `world` their effects and the rules. `controller` and `broker` wrap the real code.
 

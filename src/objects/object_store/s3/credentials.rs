@@ -185,7 +185,7 @@ impl Source {
              role (AWS_CONTAINER_CREDENTIALS_FULL_URI). For the role of an instance, name the address of the metadata \
              service in storage.aws.metadata.url or AWS_EC2_METADATA_SERVICE_ENDPOINT: Vltava has none built in. For \
              other roles or single sign-on, `aws configure export-credentials --format env` prints keys. See \
-             docs/cloud-credentials.md",
+             docs/run/cloud-credentials.md",
             account.profile_name()
         ))
     }

@@ -41,7 +41,7 @@ impl MachineRole {
                 return Err(format!(
                     "{RELATIVE_URI} has only a path, and Vltava has no address built in: name the address of the \
                      container's credentials in storage.aws.container.url, or set {FULL_URI}. See \
-                     docs/cloud-credentials.md"
+                     docs/run/cloud-credentials.md"
                 ));
             }
             (None, None, None) => return Ok(None),

@@ -58,7 +58,7 @@ impl Identity {
             options.keys().find(|option| !IGNORED_OPTIONS.contains(&option.as_str()))
         {
             return Err(format!(
-                "A login by IAM cannot use the option {option} here: see docs/cloud-credentials.md."
+                "A login by IAM cannot use the option {option} here: see docs/run/cloud-credentials.md."
             ));
         }
 

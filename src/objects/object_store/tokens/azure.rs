@@ -178,7 +178,7 @@ const NO_SOURCE: &str = "Azure needs credentials: an account key, a SAS token or
     identity (AZURE_FEDERATED_TOKEN_FILE) or a client secret (AZURE_CLIENT_SECRET), each with AZURE_TENANT_ID and \
     AZURE_CLIENT_ID; or a file with an access token (AZURE_ACCESS_TOKEN_FILE). For a managed identity, name the \
     address of the metadata service in storage.azure.managed.identity.url or IDENTITY_ENDPOINT: Vltava has none built \
-    in. See docs/cloud-credentials.md";
+    in. See docs/run/cloud-credentials.md";
 
 /// The server that gives tokens to the applications of `tenant`.
 fn token_endpoint(authority: Option<Named>, tenant: &Named) -> Result<Server, String> {

@@ -31,7 +31,7 @@ const HOUR_S: i64 = 3_600;
 
 const NO_SOURCE: &str = "Google Cloud Storage needs credentials: a JSON file in storage.gcs.credentials.path or \
     GOOGLE_APPLICATION_CREDENTIALS. For the identity of a machine or of a pod in GKE, name the address of the metadata \
-    server in storage.gcs.metadata.url or GCE_METADATA_HOST: Vltava has none built in. See docs/cloud-credentials.md";
+    server in storage.gcs.metadata.url or GCE_METADATA_HOST: Vltava has none built in. See docs/run/cloud-credentials.md";
 
 /// The settings of an identity in Google Cloud. The default takes all from the environment.
 #[derive(Clone, Debug, Default)]

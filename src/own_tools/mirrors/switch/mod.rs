@@ -31,7 +31,7 @@ const REVERSAL_MAX: Duration = Duration::from_secs(30);
 const DRY: &str = "Nothing has changed. Add --execute to do it.\n";
 const NO_FENCE: &str = "the source runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no \
     client on. Instead stop its producers and consumers, run --stop, and start them with this cluster's address \
-    (docs/mirrors.md)";
+    (docs/join/mirrors.md)";
 
 fn tell(line: &str) {
     complain(&format!("{line}\n"));

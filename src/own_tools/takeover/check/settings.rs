@@ -182,7 +182,7 @@ pub(crate) fn load(
     if way == Way::In
         && let Some(why) = protection::closed_store(&config)
     {
-        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
+        let next = "correct it, or the broker does not start: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
     }
     loaded.files = files(written, config.originals());
@@ -281,7 +281,7 @@ fn resolve(
             Some("secrets" | "configmaps") => {
                 "run the check in the node's own pod, whose role must allow it to read this"
             }
-            Some("vault") => "look at Vault and the settings vault.*: see docs/vault.md",
+            Some("vault") => "look at Vault and the settings vault.*: see docs/secure/vault.md",
             _ => {
                 "correct the reference, or put the value into a file and name it by ${file:PATH:KEY}"
             }

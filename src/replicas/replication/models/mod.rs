@@ -12,7 +12,7 @@
 //!
 //! Each model can also switch on a deliberate bug, and a test requires that the search finds it.
 //! The models assume that elections and the high watermark are right: the controller's tests
-//! search those. See docs/model-checking.md.
+//! search those. See docs/contribute/model-checking.md.
 
 mod sequences;
 mod starts;

@@ -140,6 +140,6 @@ pub const KUBERNETES: Program = Program::new("vltava kubernetes",
             opt("--node-address ADDRESS", "The address of that Node, for clients of a node port."),
         ]),
     ])
-    .notes("docs/kubernetes.md describes the chart.\n\
+    .notes("docs/run/kubernetes.md describes the chart.\n\
             Exit codes: 0 done, 1 the change is refused or has failed, 2 the command line is invalid, 3 no broker \
             answers.");

@@ -112,11 +112,11 @@ fn check_remote_storage(config: &Config, findings: &mut Findings) {
     let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
     let prefix = config.remote_log_storage_manager_impl_prefix();
     if let Err(why) = archive::Settings::parse(class, prefix, &config.remote_storage_settings()) {
-        let next = "correct it, or do without tiered storage under Kafka first: see docs/tiered-storage.md";
+        let next = "correct it, or do without tiered storage under Kafka first: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
     }
     if let Err(why) = MetadataSettings::of(config) {
-        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
+        let next = "correct it, or the broker does not start: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote log metadata", why, next);
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         }
         _ if key.contains(".policy.") => (
             true,
-            "write its conditions as topic.rule.NAME for all brokers (docs/topic-rules.md), and remove it from the settings of Vltava: Kafka keeps the rules, and ignores them",
+            "write its conditions as topic.rule.NAME for all brokers (docs/run/topic-rules.md), and remove it from the settings of Vltava: Kafka keeps the rules, and ignores them",
         ),
         _ => (true, "do without it under Kafka first"),
     };
@@ -414,7 +414,7 @@ pub(crate) fn check_protection(protection: &Protection, way: Way, findings: &mut
     if way == Way::In {
         for (why, places) in &protection.errors {
             let next = "change it under Kafka first. Vltava runs no Java class, and knows only Kafka's own login modules: \
-                        docs/security.md has the stores, keys and logins that it takes";
+                        docs/secure/security.md has the stores, keys and logins that it takes";
             findings.obstacle("protection", list(places), why, next);
         }
     }

@@ -130,8 +130,9 @@ fn check_pod(process: &Process, findings: &mut Findings) {
     findings.difference("logging", "log4j2.properties", cause, next);
     if let Some((user, _)) = process.owner.as_ref().filter(|(user, _)| *user == STRIMZI_USER) {
         let cause = "the files belong to this user, and Vltava's own image runs as 1000 unless the pod names a user";
-        let next =
-            format!("set template.pod.securityContext.runAsUser to {user}: see docs/strimzi.md");
+        let next = format!(
+            "set template.pod.securityContext.runAsUser to {user}: see docs/start/strimzi.md"
+        );
         findings.difference("rights", format!("the user {user}"), cause, next);
     }
 }
@@ -158,7 +159,7 @@ fn check_monitoring(line: &CommandLine, has_metrics: bool, findings: &mut Findin
             (
                 Level::Difference,
                 "Vltava answers Prometheus itself, without the agent's rules",
-                "compare your alerts with docs/metrics.md".to_owned(),
+                "compare your alerts with docs/reference/metrics.md".to_owned(),
             )
         } else {
             (

@@ -1,4 +1,4 @@
-//! Estimates a node's downtime. docs/takeover.md explains the method.
+//! Estimates a node's downtime. docs/start/takeover.md explains the method.
 //!
 //! This is a part of the check before Vltava replaces Kafka on a node (`Way::In`), or the reverse.
 
