@@ -28,6 +28,8 @@ mod log_names;
 mod log_writer;
 mod man;
 mod plans;
+#[cfg(test)]
+mod reference_tests;
 mod replacements;
 mod server;
 mod server_start;
@@ -49,6 +51,7 @@ usage: vltava COMMAND [OPTIONS]
 the server
   server FILE [--override K=V]…    run the node that FILE (server.properties) describes
   server FILE --print-tree         print the node's supervision tree, and do not run it
+  server-start FILE                run a node as kafka-server-start.sh does, with the log lines that scripts wait for
   dev [--dir DIR] [--port PORT]    run a node for development, and print how to use it; a cluster with --nodes 3
   dev --test                       run a temporary cluster for the tests of an application, with faults on request
   container                        run a node from a container's variables, as Kafka's images do
@@ -65,6 +68,7 @@ the server
   link check                       say what would go wrong in a fail-over to this cluster
   undo [ACT]                       bring back deleted topics, records, offsets and ACLs, or erase them for good
   why QUESTION                     explain the state of a group, a partition or a permission, and what to do
+  events                           show what has happened in a cluster, when, and who did it
   clients                          list the clients by what they cost, or the writers and readers of a topic
   tenants                          show the disk space and the partitions of each tenant, beside its limits
   export, plan, apply              keep topics, users, ACLs, quotas, rules and links in files
