@@ -42,7 +42,7 @@ fn open_with(dir: &Path, clean_shutdown: bool, key: Option<&str>) -> Log {
     let master_keys = key.map_or_else(MasterKeys::default, |key| {
         let path = dir.with_extension("keys");
         std::fs::write(&path, format!("{key} = {}", "42".repeat(32))).expect("written");
-        MasterKeys::of(Arc::new(KeyFile::open(&path).expect("keys")))
+        MasterKeys::new(Arc::new(KeyFile::open(&path).expect("keys")))
     });
     let options = OpenOptions { clean_shutdown, master_keys, now: NOW, ..OpenOptions::default() };
     Log::open(Arc::new(Disk), dir, TopicPartition::new("bench", 0), Arc::new(settings), &options)

@@ -54,7 +54,7 @@ fn image(c: &mut Criterion) {
     records.extend((0..TOPICS).flat_map(topic));
     let base = applied(&Image::default(), &records);
     let bytes = snapshot::encode(&base, &Contents::default(), 0).expect("the image fits");
-    let at = SnapshotId::of(base.provenance);
+    let at = SnapshotId::from_provenance(base.provenance);
 
     c.bench_function("image/create 1 topic among 10000", |b| {
         let records = topic(TOPICS);

@@ -39,7 +39,7 @@ pub struct AssignmentsSpec {
     /// This node.
     pub node_id: NodeId,
     /// The broker's state and epoch.
-    pub standing: Arc<watch::Sender<(State, i64)>>,
+    pub state_and_epoch: Arc<watch::Sender<(State, i64)>>,
     /// The current metadata.
     pub image: Arc<ArcSwap<Image>>,
     /// The active controller.
@@ -172,7 +172,7 @@ impl Assignments {
         self.forget_known();
         self.watch.detail(format!("{} replicas to report", self.pending.count()));
 
-        let (state, broker_epoch) = *self.spec.standing.borrow();
+        let (state, broker_epoch) = *self.spec.state_and_epoch.borrow();
         let metadata_version = self.spec.image.load().features.metadata_version();
         if !metadata_version.is_directory_assignment_supported() {
             // This metadata version stores no log directories, so confirm all waiting moves at once.

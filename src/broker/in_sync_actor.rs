@@ -38,7 +38,7 @@ pub struct InSyncSpec {
     /// This node.
     pub node_id: NodeId,
     /// The broker's state and epoch.
-    pub standing: Arc<watch::Sender<(State, i64)>>,
+    pub state_and_epoch: Arc<watch::Sender<(State, i64)>>,
     /// The configuration.
     pub config: Arc<ArcSwap<Config>>,
     /// This node's replicas.
@@ -108,7 +108,7 @@ impl InSync {
     /// come.
     fn send(&mut self, ctx: &mut Context<Self>) {
         self.busy = false;
-        let (_, broker_epoch) = *self.spec.standing.borrow();
+        let (_, broker_epoch) = *self.spec.state_and_epoch.borrow();
         let mut sent = Sent::new();
         while sent.len() < REQUEST_MAX
             && let Some((_, replica)) = self.pending.pop_first()
@@ -145,7 +145,7 @@ impl InSync {
         let mut refusals = 0;
         for (replica, proposal) in sent {
             let result = match &answer {
-                Ok(response) => result_of(&replica.id, response),
+                Ok(response) => partition_result(&replica.id, response),
                 Err(code) => Err(*code),
             };
             // As in Kafka, a request that has failed as a whole does not count: it is sent again.
@@ -160,7 +160,7 @@ impl InSync {
 }
 
 /// The controller's answer about one partition.
-pub fn result_of(
+pub fn partition_result(
     id: &TopicIdPartition,
     response: &AlterPartitionResponse,
 ) -> Result<Altered, ErrorCode> {

@@ -65,7 +65,7 @@ impl State {
 
 /// The controller's response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct HeartbeatStatus {
     /// Whether the broker's metadata includes its own registration.
     pub caught_up: bool,
     /// Whether the broker is fenced, so that no client is sent to it.
@@ -82,7 +82,7 @@ pub enum Event {
     /// The registration was accepted with this epoch, or refused.
     Registered(Result<i64, ErrorCode>),
     /// The heartbeat was accepted, or refused.
-    Heard(Result<Standing, ErrorCode>),
+    Heard(Result<HeartbeatStatus, ErrorCode>),
     /// The current request got no response.
     Unanswered,
     /// The metadata up to this offset is published.
@@ -303,7 +303,12 @@ impl Lifecycle {
     }
 
     /// Moves the broker on to the next state if the controller's response allows it.
-    fn on_heartbeat_response(&mut self, status: Standing, now: Millis, effects: &mut Vec<Effect>) {
+    fn on_heartbeat_response(
+        &mut self,
+        status: HeartbeatStatus,
+        now: Millis,
+        effects: &mut Vec<Effect>,
+    ) {
         self.in_flight = false;
         self.failures = 0;
         self.next_at = now + self.settings.heartbeat_interval_ms;

@@ -13,7 +13,7 @@ use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use tokio::sync::watch;
 
 use crate::healer_reports::HealerReports;
-use crate::lifecycle::{Effect, Event, Lifecycle, Settings, Standing, State};
+use crate::lifecycle::{Effect, Event, HeartbeatStatus, Lifecycle, Settings, State};
 use crate::publisher_actor::Published;
 use vltava_controller::client::ControllerClient;
 use vltava_metadata::Image;
@@ -50,7 +50,7 @@ pub struct LifecycleSpec {
     /// The active controller.
     pub controller: ControllerClient,
     /// Receives the broker's state and epoch.
-    pub standing: Arc<watch::Sender<(State, i64)>>,
+    pub state_and_epoch: Arc<watch::Sender<(State, i64)>>,
     /// Tells the broker's listeners how to treat connections. Connections queue from before the broker asks to be
     /// unfenced, because others connect to it from then on. They are served once this broker's own image shows it as
     /// unfenced: a client that got metadata without any broker would forget the only one that it knows.
@@ -120,7 +120,7 @@ impl LifecycleActor {
 
     /// The broker's state, as last published to the rest of the node.
     fn state(&self) -> State {
-        let (state, _) = *self.spec.standing.borrow();
+        let (state, _) = *self.spec.state_and_epoch.borrow();
         state
     }
 
@@ -199,7 +199,7 @@ impl LifecycleActor {
             Effect::Enter(state) => {
                 tracing::info!(state = %state.name(), epoch = self.machine.epoch(), "broker");
                 self.watch.detail(format!("{state:?} in epoch {}", self.machine.epoch()));
-                self.spec.standing.send_replace((state, self.machine.epoch()));
+                self.spec.state_and_epoch.send_replace((state, self.machine.epoch()));
             }
             Effect::Fail(code) => {
                 // The actor is not restarted: a new incarnation would only wait as long again.
@@ -247,7 +247,7 @@ impl LifecycleActor {
             // A broker whose heartbeats were refused has a new epoch now, without entering a new
             // state.
             if is_registered && actor.refusal.take().is_some() {
-                actor.spec.standing.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
+                actor.spec.state_and_epoch.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
             }
             // The listeners may have changed during the request.
             if is_registered && actor.listeners != (actor.spec.listeners)() {
@@ -309,9 +309,11 @@ impl LifecycleActor {
         if !self.log_ends.is_empty() && !now.is_same(before) {
             return true;
         }
-        now.unlike(before).flat_map(|topic| topic.partitions.iter()).any(|(_, partition)| {
-            partition.leader().is_none() && partition.is_replica(self.spec.node_id)
-        })
+        now.differing_from(before).flat_map(|topic| topic.partitions.iter()).any(
+            |(_, partition)| {
+                partition.leader().is_none() && partition.is_replica(self.spec.node_id)
+            },
+        )
     }
 
     /// Sends a heartbeat, and passes the answer to the state machine. Two reports go with it in
@@ -329,7 +331,7 @@ impl LifecycleActor {
                 // A timeout, or no controller could be reached.
                 Err(_) | Ok(Err(_)) => Event::Unanswered,
                 Ok(Ok(response)) => {
-                    Event::Heard(check_error_code(response.error_code).map(|()| Standing {
+                    Event::Heard(check_error_code(response.error_code).map(|()| HeartbeatStatus {
                         caught_up: response.is_caught_up,
                         fenced: response.is_fenced,
                         should_shut_down: response.should_shut_down,

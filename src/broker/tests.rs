@@ -9,7 +9,7 @@ use bytes::Bytes;
 use goldenscript::Command;
 use tokio::sync::watch;
 
-use crate::lifecycle::{Event, Lifecycle, Settings, Standing, State};
+use crate::lifecycle::{Event, HeartbeatStatus, Lifecycle, Settings, State};
 use crate::lifecycle_actor::{LifecycleActor, LifecycleSpec};
 use crate::publisher_actor::Published;
 use vltava_client::testing::{Asked, serve};
@@ -51,7 +51,7 @@ fn event(command: &Command) -> Outcome<Event> {
         }),
         "heard" => Event::Heard(match error {
             Some(code) => Err(code),
-            None => Ok(Standing {
+            None => Ok(HeartbeatStatus {
                 caught_up: args.lookup_parse("caught_up")?.unwrap_or(false),
                 fenced: args.lookup_parse("fenced")?.unwrap_or(true),
                 should_shut_down: args.lookup_parse("should_shut_down")?.unwrap_or(false),
@@ -158,7 +158,7 @@ async fn spec(controller: &Arc<Controller>, clock: &Clock) -> LifecycleSpec {
         previous_epoch: None,
         registration: BrokerRegistrationRequest::default(),
         controller: client(&quorum, clock),
-        standing: Arc::new(watch::Sender::new((State::NotRunning, -1))),
+        state_and_epoch: Arc::new(watch::Sender::new((State::NotRunning, -1))),
         admission: Arc::default(),
         lost: watch::Sender::new(None),
         failed_dirs: Arc::new(Vec::new),

@@ -81,7 +81,7 @@ fn prepare(
     parsed: &Parsed,
 ) -> Result<Option<(Config, FirstStart, Loggers)>, Error> {
     let variables = server::variables()?;
-    let image = image.unwrap_or_else(|| Image::of(&variables));
+    let image = image.unwrap_or_else(|| Image::guess(&variables));
     let read = |path: &str| std::fs::read(path).ok();
     // The password of a node that only logs in to itself.
     let secret = Uuid::random().to_string();
@@ -89,7 +89,7 @@ fn prepare(
 
     // New files must be writable for group 0, which all images and platforms use.
     share_with_group();
-    let config_folder = Path::new(image.own_folder());
+    let config_folder = Path::new(image.config_folder());
     if let Some(mounted) = image.mounted_folder(&variables) {
         link_mounted_files(Path::new(mounted), config_folder, &mut start.warnings);
     }
@@ -121,7 +121,7 @@ fn write_properties_files(image: Image, start: &Start) -> Result<(), Error> {
 
     let Some(tools) = &start.tools else { return Ok(()) };
     for name in ["producer.properties", "consumer.properties"] {
-        let path = Path::new(image.own_folder()).join(name);
+        let path = Path::new(image.config_folder()).join(name);
         // Do not overwrite existing client properties files: they may be the user's own.
         if !path.exists() {
             write(&path, tools)?;

@@ -293,7 +293,7 @@ pub(super) fn registry_port(port: u16, console: u16, overrides: &[String]) -> u1
 
 /// Keeps the port of the console's address for the next start with `dir`.
 pub(super) fn remember_console(url: &str, dir: &Path) {
-    if let Some(port) = Address::of_http(url).map(|address| address.port) {
+    if let Some(port) = Address::parse_http(url).map(|address| address.port) {
         // Ignore a write error: the next start then just picks another console port.
         let _ = std::fs::write(dir.join(CONSOLE_PORT_FILE), format!("{port}\n"));
     }
@@ -371,7 +371,7 @@ fn welcome(running: &vltava_node::Running, options: &Options, client_file: Optio
 /// Runs the `--hello` round trip with the client settings in the file `client`.
 async fn greet(address: &str, client: Option<&str>) -> Result<(), String> {
     let mut properties = match client {
-        Some(file) => tool::properties_of(file).map_err(|thrown| thrown.message)?,
+        Some(file) => tool::read_properties(file).map_err(|thrown| thrown.message)?,
         None => Vec::new(),
     };
     properties.push(("bootstrap.servers".to_owned(), address.to_owned()));

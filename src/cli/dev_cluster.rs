@@ -149,7 +149,7 @@ pub(super) fn is_for_first_node(setting: &str) -> bool {
     matches!(
         name.trim(),
         "console.listener" | "metrics.prometheus.listener" | "schema.registry.listener"
-    ) && Address::of_http(value).is_some_and(|address| address.port != 0)
+    ) && Address::parse_http(value).is_some_and(|address| address.port != 0)
 }
 
 /// Returns the URL of an HTTP listener, or `None` if there is no listener or its port is unknown.
@@ -289,7 +289,7 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
             tokio::select! {
                 outcome = run_commands(&mut members, options) => outcome,
                 // Stop the nodes on a signal: in their own process groups, they would outlive a closed terminal.
-                _ = tool::told_to_end() => Ok(()),
+                _ = tool::interrupted_or_hung_up() => Ok(()),
             }
         }
         Err(error) => Err(error),

@@ -44,7 +44,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         || (profiles::is_chosen() && !names_node);
     // If nothing is named, a running `vltava dev` is meant. `Some(None)` is one without an endpoint
     // for monitoring.
-    let dev_endpoint = match profiles::dev::meant() {
+    let dev_endpoint = match profiles::dev::find_intended() {
         _ if names_node || names_cluster => None,
         Ok(dev) => dev.map(|dev| dev.status),
         Err(why) => {
@@ -139,7 +139,7 @@ fn address(options: &Options) -> Result<String, String> {
 
 /// Turns a listener's address into one to connect to: a wildcard host becomes the loopback address.
 pub(super) fn reachable(listener: &str) -> Result<String, String> {
-    let Some(Address { host, port, .. }) = Address::of_http(listener) else {
+    let Some(Address { host, port, .. }) = Address::parse_http(listener) else {
         return Err(format!(
             "{} is not an address: it must be host:port",
             secrets::in_address(listener)

@@ -89,7 +89,7 @@ pub struct Cluster {
     last_failure: Option<String>,
     report_unreachable: Option<ReportUnreachable>,
     /// Whether the nodes are controllers instead of brokers.
-    is_of_controllers: bool,
+    is_for_controllers: bool,
     /// The address of the node that gets the requests which any node could answer.
     only: Option<String>,
     /// The connection to the controller that was last believed to be active.
@@ -118,7 +118,7 @@ impl Cluster {
             unreachable: HashSet::new(),
             last_failure: None,
             report_unreachable: None,
-            is_of_controllers: false,
+            is_for_controllers: false,
             active_controller: None,
         }
     }
@@ -129,13 +129,13 @@ impl Cluster {
     }
 
     /// Treats the bootstrap addresses as controllers. [`Cluster::ask`] then asks the active one.
-    pub fn of_controllers(self) -> Self {
-        Self { is_of_controllers: true, ..self }
+    pub fn for_controllers(self) -> Self {
+        Self { is_for_controllers: true, ..self }
     }
 
     /// Whether the nodes are controllers instead of brokers.
-    pub fn is_of_controllers(&self) -> bool {
-        self.is_of_controllers
+    pub fn is_for_controllers(&self) -> bool {
+        self.is_for_controllers
     }
 
     /// Calls `report` for nodes that cannot be reached.
@@ -361,7 +361,7 @@ impl Cluster {
 
     /// The ids of the brokers, or of the controllers, from fresh metadata.
     pub async fn node_ids(&mut self) -> Result<Vec<NodeId>, ClientError> {
-        if self.is_of_controllers {
+        if self.is_for_controllers {
             self.describe(true, false).await?;
         } else {
             self.metadata(Some(&[]), false).await?;
@@ -379,7 +379,7 @@ impl Cluster {
             let outcome = connection.send(request, version).await;
             let should_retry = match &outcome {
                 Ok(answer) => {
-                    self.is_of_controllers
+                    self.is_for_controllers
                         && controllers::is_not_controller_response(&answer.to_json(version))
                 }
                 Err(error) => matches!(error, ClientError::Disconnected(_)),
@@ -393,7 +393,7 @@ impl Cluster {
 
     /// A connection to any broker or, if the nodes are controllers, to the active controller.
     async fn any_or_active(&mut self) -> Result<Arc<Connection>, ClientError> {
-        if !self.is_of_controllers {
+        if !self.is_for_controllers {
             return self.any().await;
         }
         let cached = self.active_controller.take();

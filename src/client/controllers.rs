@@ -100,7 +100,7 @@ mod tests {
             quorum.lock().ports.push(port);
         }
         let cluster = Cluster::new(&address, Settings::default(), Duration::from_secs(20));
-        let mut cluster = cluster.of_controllers();
+        let mut cluster = cluster.for_controllers();
         for leader in [0, 1] {
             quorum.lock().leader = leader;
             let answer = cluster.ask(&IncrementalAlterConfigsRequest::default()).await;

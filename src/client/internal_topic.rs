@@ -99,7 +99,7 @@ pub async fn offsets(leader: &impl Broker, wanted: &[Target<'_>], time: Millis) 
 /// Calls `visit` with each record from the offset `next` on, except for control records, until it
 /// breaks. Returns the value of the break. Advances `next` past each batch that was read to its
 /// end. A batch that decompresses to more than `unpacked_max` bytes is an error.
-pub fn each_record<B>(
+pub fn for_each_record<B>(
     batches: &[u8],
     next: &mut Offset,
     unpacked_max: usize,

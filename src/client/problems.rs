@@ -44,7 +44,7 @@ fn format_service(report: &Report) -> String {
 }
 
 /// The problems of the external services that this process depends on.
-pub fn of_services() -> Vec<Problem> {
+pub fn service_problems() -> Vec<Problem> {
     dependency::reports()
         .into_iter()
         .filter_map(|report| parse_service(0, &format_service(&report)))
@@ -108,7 +108,7 @@ pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Problem> {
 
 /// The problems of all unfenced brokers. Given `partitions`, a full directory counts only if it has one of them. A
 /// user who may not describe the cluster gets nothing from a broker that answers.
-pub async fn of_brokers(
+pub async fn broker_problems(
     cluster: &mut Cluster,
     partitions: Vec<DescribableLogDirTopic>,
 ) -> Result<Vec<Problem>, ClientError> {

@@ -173,7 +173,7 @@ fn broker_kind(name: &str) -> Option<Kind> {
 }
 
 /// Whether the value of a broker's setting is never shown.
-pub fn is_secret_of_broker(name: &str) -> bool {
+pub fn is_broker_secret(name: &str) -> bool {
     is_sensitive(broker_kind(name))
 }
 

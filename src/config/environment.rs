@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use crate::keys;
-use crate::server::Remarks;
+use crate::server::ConfigNotices;
 
 /// The prefixes of variables, the later ones winning over the earlier.
 const PREFIXES: [&str; 3] = ["KAFKA_", "KAFKA_CFG_", OWN_PREFIX];
@@ -31,7 +31,7 @@ pub(super) fn settings(
     variables: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
     in_container: bool,
-) -> (BTreeMap<String, String>, Remarks) {
+) -> (BTreeMap<String, String>, ConfigNotices) {
     let mut settings = BTreeMap::new();
     let mut added = Vec::new();
     let mut replaced = Vec::new();
@@ -53,7 +53,7 @@ pub(super) fn settings(
         settings.insert(name, value.clone());
     }
 
-    let mut remarks = Remarks { warnings: misspelt(variables), notes: Vec::new() };
+    let mut remarks = ConfigNotices { warnings: misspelt(variables), notes: Vec::new() };
     if !replaced.is_empty() {
         remarks.warnings.push(format!(
             "the environment overrides the configuration file: {}",

@@ -84,7 +84,7 @@ pub use providers::{
 pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;
 pub use remote_metadata::MetadataSettings;
-pub use server::{Config, Overlay, Remarks, Roles};
+pub use server::{Config, ConfigNotices, Overlay, Roles};
 pub use source::{Sources, read_again};
 pub use tiered::{NOT_IN_CLEAR, RemoteConfig, is_true};
 pub use value::{Value, java_double, parse_duration, parse_list, parse_value};

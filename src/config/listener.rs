@@ -141,7 +141,7 @@ fn parse_listener(
     entry: &str,
     protocols: &BTreeMap<String, SecurityProtocol>,
 ) -> Result<Listener, String> {
-    let Address { protocol, host, port } = Address::of_listener(entry)
+    let Address { protocol, host, port } = Address::parse_listener(entry)
         .ok_or_else(|| format!("Unable to parse {entry} to a broker endpoint"))?;
     let name = protocol.to_uppercase();
     if name.is_empty() {
@@ -214,7 +214,7 @@ pub(super) fn check_http(
     text: &str,
     security_protocol: Option<&str>,
 ) -> Result<(), String> {
-    let named = Address::of_http(text).map_or("", |address| address.protocol);
+    let named = Address::parse_http(text).map_or("", |address| address.protocol);
     let wanted = match named.to_ascii_uppercase().as_str() {
         "" => return Ok(()),
         "HTTP" | "PLAINTEXT" => "PLAINTEXT",

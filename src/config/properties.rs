@@ -84,7 +84,8 @@ fn parse_line(line: &str) -> Result<(String, String), String> {
     Ok((unescape(name)?, unescape(rest)?))
 }
 
-/// Replaces the escape sequences in a name or a value. `\uXXXX` is a unit of UTF-16, so two of them may
+/// Replaces the escape sequences in a name or a value. `\u` with four digits is a unit of UTF-16, so two
+/// of them may
 /// form one character.
 fn unescape(text: &str) -> Result<String, String> {
     if !text.contains('\\') {

@@ -29,7 +29,7 @@ pub struct MetadataSettings {
 
 impl MetadataSettings {
     /// Reads the settings from `config`. The error names the invalid key.
-    pub fn of(config: &Config) -> Result<Self, String> {
+    pub fn from_config(config: &Config) -> Result<Self, String> {
         let prefix = config.remote_log_metadata_manager_impl_prefix();
         let mut keys = Keys { prefix, left: config.remote_metadata_settings() };
         let mut settings = Self {
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn keys_are_read_left_to_kafka_or_reported() {
-        let settings = MetadataSettings::of(&Config::combined([
+        let settings = MetadataSettings::from_config(&Config::combined([
             ("rlmm.config.remote.log.metadata.topic.num.partitions", " 5"),
             ("rlmm.config.remote.log.metadata.common.client.security.protocol", "SSL"),
             ("rlmm.config.remote.log.metadata.topic.partitions", "5"),
@@ -86,7 +86,7 @@ mod tests {
             ["unknown setting rlmm.config.remote.log.metadata.topic.partitions"]
         );
         let none = [("rlmm.config.remote.log.metadata.topic.num.partitions", "0")];
-        let refusal = MetadataSettings::of(&Config::combined(none)).expect_err("too few");
+        let refusal = MetadataSettings::from_config(&Config::combined(none)).expect_err("too few");
         assert!(
             refusal.contains("rlmm.config.remote.log.metadata.topic.num.partitions"),
             "{refusal}"

@@ -281,7 +281,7 @@ pub fn beside_controller(
 }
 
 /// The settings of this node's file that only the other role applies, for a check that cannot ask the other nodes.
-pub fn of_other_role(config: &Config) -> Vec<Ineffective> {
+pub fn find_for_other_role(config: &Config) -> Vec<Ineffective> {
     let mut ineffective = Vec::new();
     for (key, value) in &in_file(config) {
         // The first active controller stores its `min.insync.replicas` for the cluster.

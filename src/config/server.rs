@@ -60,7 +60,7 @@ impl Overlay {
 
 /// Lines for the operator about the sources of a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remarks {
+pub struct ConfigNotices {
     /// Things that may differ from the operator's intent.
     pub warnings: Vec<String>,
     /// Informational lines.
@@ -158,7 +158,7 @@ impl Config {
     }
 
     /// This configuration with further remarks for the operator.
-    pub(super) fn with_remarks(mut self, remarks: Remarks) -> Self {
+    pub(super) fn with_remarks(mut self, remarks: ConfigNotices) -> Self {
         self.warnings.extend(remarks.warnings);
         self.notes.extend(remarks.notes);
         self
@@ -192,7 +192,7 @@ impl Config {
         let mut map = parse_protocol_map(self.listener_security_protocol_map_text())?;
         let is_secure = |name: &str| matches!(name, "SSL" | "SASL_SSL" | "SASL_PLAINTEXT");
         let listener_name = |entry: &String| {
-            Address::of_listener(entry).map_or("", |address| address.protocol).to_uppercase()
+            Address::parse_listener(entry).map_or("", |address| address.protocol).to_uppercase()
         };
         let secure = self.controller_listener_names().iter().any(|name| is_secure(name))
             || self.listeners_list().iter().any(|entry| is_secure(&listener_name(entry)));
@@ -281,7 +281,7 @@ impl Config {
     /// `listener.name.LISTENER.KEY`, or else `KEY`.
     ///
     /// As in Kafka, `sasl.jaas.config` counts only with the prefix of both a listener and a mechanism.
-    pub fn of_listener(
+    pub fn listener_setting(
         &self,
         listener: &str,
         mechanism: Option<&str>,
@@ -313,7 +313,7 @@ impl Config {
     }
 
     /// A setting of one listener, where it has one of its own.
-    pub fn only_of_listener(&self, listener: &str, key: &str) -> Option<String> {
+    pub fn listener_override(&self, listener: &str, key: &str) -> Option<String> {
         let name = format!("listener.name.{}.{key}", listener.to_lowercase());
         self.get(&name).map(|text| text.trim().to_owned())
     }
@@ -486,20 +486,20 @@ impl Config {
 
     /// `metrics.prometheus.listener`: the host, empty for every address, and the port; none where it is not set.
     pub fn metrics_listener(&self) -> Option<(&str, u16)> {
-        Address::of_http(self.metrics_prometheus_listener_text())
+        Address::parse_http(self.metrics_prometheus_listener_text())
             .map(|address| (address.host, address.port))
     }
 
     /// `console.listener`: the host and the port; none where it is not set. Without a host it is this machine alone.
     pub fn console_listener(&self) -> Option<(&str, u16)> {
-        let Address { host, port, .. } = Address::of_http(self.console_listener_text())?;
+        let Address { host, port, .. } = Address::parse_http(self.console_listener_text())?;
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 
     /// `schema.registry.listener`: the host and the port; none where it is not set. Without a host it is this machine
     /// alone.
     pub fn schema_registry_listener(&self) -> Option<(&str, u16)> {
-        let Address { host, port, .. } = Address::of_http(self.schema_registry_listener_text())?;
+        let Address { host, port, .. } = Address::parse_http(self.schema_registry_listener_text())?;
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 

@@ -11,7 +11,7 @@ use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use crate::properties::parse_properties;
 use crate::providers::BrokenReference;
-use crate::server::{Config, Remarks, invalid_values};
+use crate::server::{Config, ConfigNotices, invalid_values};
 use crate::{environment, java_switches, providers};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::Error;
@@ -86,7 +86,7 @@ pub fn read_again(name: &str) -> Option<String> {
 }
 
 /// The settings of all sources, and the remarks about them.
-type Read = (BTreeMap<String, String>, Remarks);
+type Read = (BTreeMap<String, String>, ConfigNotices);
 
 impl Sources<'_> {
     /// Keeps these sources, which have given `resolved`, for [`read_again`]. `written` takes their place for a

@@ -209,7 +209,7 @@ pub struct TopicRules {
 impl TopicRules {
     /// The rules in the node's file and for all brokers; none if there are none. A blank rule switches off that of the
     /// file.
-    pub fn of(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config) -> Option<Self> {
         let levels = [config.originals(), &config.overlay_given().default];
         let texts: BTreeMap<_, _> =
             levels.into_iter().flatten().filter(|(setting, _)| is_rule(setting)).collect();
@@ -282,7 +282,7 @@ mod tests {
         let settings = settings.iter().map(|(name, text)| (name.to_string(), text.to_string()));
         let settings = &settings.collect();
         let topic = Topic { name: "prod.orders", partitions: 6, replicas: 3, settings };
-        TopicRules::of(&config).unwrap().broken_by(topic).is_none()
+        TopicRules::from_config(&config).unwrap().broken_by(topic).is_none()
     }
 
     #[test]

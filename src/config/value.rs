@@ -150,7 +150,7 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
             Err(invalid(name, text, "String must be non-empty"))
         }
         (Validator::Endpoint, Value::Text(text))
-            if !text.is_empty() && Address::of_http(text).is_none() =>
+            if !text.is_empty() && Address::parse_http(text).is_none() =>
         {
             Err(invalid(name, text, "It must be one address: host:port or :port"))
         }

@@ -98,7 +98,7 @@ impl Machine {
         // A new leader that is about to commit records of earlier epochs says where they end. The
         // metadata stores that, so that a later comparison of the logs (`best_copy`) ranks its log
         // correctly. The report counts only if it was made in the proposal's leader epoch.
-        change.inherited = Inherited::of(&proposal.unknown_tags)
+        change.inherited = Inherited::from_tags(&proposal.unknown_tags)
             .filter(|inherited| inherited.leader_epoch == proposal.leader_epoch);
 
         // Without a record nothing changes, and the response has the current state.

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{
-    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, is_own, of_group, of_topic,
-    own_keys,
+    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, group_copy_name, is_own, own_keys,
+    topic_copy_name,
 };
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
@@ -71,7 +71,7 @@ pub(super) fn with_copies(
 fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
     let mut changes: Vec<Change> = own_keys(ResourceType::TOPIC)
         .chain([FORMER_ENCRYPTION_KEY])
-        .map(|key| (of_topic(key, id), None))
+        .map(|key| (topic_copy_name(key, id), None))
         .collect();
     changes.extend(mirrors::keys_of_topic(image, id).into_iter().map(|key| (key, None)));
 
@@ -95,7 +95,7 @@ fn changes_for_setting(
     let value = &config.value;
     match ResourceType(config.resource_type) {
         ResourceType::GROUP if is_own(ResourceType::GROUP, key) => {
-            of_group(key, resource).map(|name| (name, value.clone())).into_iter().collect()
+            group_copy_name(key, resource).map(|name| (name, value.clone())).into_iter().collect()
         }
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
@@ -109,12 +109,12 @@ fn changes_for_setting(
                 None if deletes_by_name => Some(NO_MASTER_KEY),
                 None => before.filter(|name| !matches!(*name, "" | NO_MASTER_KEY)),
             };
-            let former = (of_topic(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
-            vec![(of_topic(key, id), value.clone()), former]
+            let former = (topic_copy_name(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
+            vec![(topic_copy_name(key, id), value.clone()), former]
         }
         ResourceType::TOPIC if is_own(ResourceType::TOPIC, key) => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
-            id.map(|id| (of_topic(key, id), value.clone())).into_iter().collect()
+            id.map(|id| (topic_copy_name(key, id), value.clone())).into_iter().collect()
         }
         _ => Vec::new(),
     }
@@ -141,19 +141,20 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
         let has_key =
             image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY).is_some();
         if !has_key && let Some(former) = own_settings::former_master_key(image, &topic.name) {
-            wanted.insert(of_topic(FORMER_ENCRYPTION_KEY, topic.id), Some(former.to_owned()));
+            wanted
+                .insert(topic_copy_name(FORMER_ENCRYPTION_KEY, topic.id), Some(former.to_owned()));
         }
         let Some(settings) = image.configs.topic(&topic.name) else { continue };
         for (key, value) in settings.iter() {
             if is_own(ResourceType::TOPIC, key) {
-                wanted.insert(of_topic(key, topic.id), Some(value.clone()));
+                wanted.insert(topic_copy_name(key, topic.id), Some(value.clone()));
             }
         }
     }
 
-    for (group, settings) in image.configs.of_kind(ResourceType::GROUP) {
+    for (group, settings) in image.configs.resources(ResourceType::GROUP) {
         for key in own_keys(ResourceType::GROUP) {
-            if let Some(name) = of_group(key, group)
+            if let Some(name) = group_copy_name(key, group)
                 && let Some(value) = settings.get(key)
             {
                 wanted.insert(name, Some(value.clone()));

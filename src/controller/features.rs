@@ -247,7 +247,7 @@ impl Machine {
             let value = self.settings.config.min_insync_replicas().to_string();
             records.push(min_isr_record("", Some(value)));
         }
-        for (broker, settings) in configs.of_kind(ResourceType::BROKER) {
+        for (broker, settings) in configs.resources(ResourceType::BROKER) {
             if !broker.is_empty() && settings.contains_key(MIN_INSYNC_REPLICAS) {
                 records.push(min_isr_record(broker, None));
             }

@@ -36,7 +36,7 @@ pub(crate) fn check_change(
     };
     check_details(image, config, &after)?;
 
-    let mut uncovered = masks::lifted(&before, &after);
+    let mut uncovered = masks::uncovered_tags(&before, &after);
     if masks::changes_pseudonyms(&before, &after) {
         uncovered.extend(listed(&after, PSEUDONYM_TAGS));
     }

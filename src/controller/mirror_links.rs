@@ -64,7 +64,7 @@ pub(super) fn decide_link(
     }
 
     // Releases up to 0.3.0 would misunderstand some settings, such as a prefix for topic names.
-    if after.is_of_platforms()
+    if after.needs_platforms_feature()
         && let Some(node) = support::LINKS.node_without(image, config)
     {
         return Err(policy_violation(format!(

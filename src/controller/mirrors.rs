@@ -37,7 +37,9 @@ use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::setting;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
 use vltava_protocol::mirrors::switch::FENCE;
-use vltava_protocol::mirrors::{ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_of_mirrors};
+use vltava_protocol::mirrors::{
+    ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
+};
 use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
@@ -336,7 +338,7 @@ impl Machine {
         {
             return crate::tables::swap(self.image(), resource, request.validate_only);
         }
-        if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
+        if request.resources.iter().any(|resource| is_mirror_resource(resource.resource_type)) {
             self.alter_mirrors(request, permits)
         } else {
             configs::incremental_alter(self.image(), &self.config, request, requester)
@@ -694,7 +696,7 @@ impl Machine {
             {
                 Ok(vec![mirror_record(
                     topic.id,
-                    &Mirror { handover: Handover::of(action), ..mirror },
+                    &Mirror { handover: Handover::from_name(action), ..mirror },
                 )])
             }
             _ => Err(invalid("The mirror report does not match the topic's current state.")),

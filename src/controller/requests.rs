@@ -77,7 +77,7 @@ pub struct RequestContext {
     /// The caller's principal.
     pub principal: Principal,
     /// False for a request of this node itself, which has no principal.
-    pub is_of_client: bool,
+    pub is_from_client: bool,
     /// The time at which the caller stops waiting, by this process's monotonic clock; none for no limit.
     pub deadline: Option<Millis>,
     /// The quota on created and deleted partitions, if there is one.

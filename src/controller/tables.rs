@@ -90,7 +90,7 @@ fn check_needs_table(image: &Image, topic_id: TopicId) -> Result<(), &'static st
     if tables::mode(image, topic).is_none() {
         return Err("The topic needs no table: its iceberg.mode does not ask for one.");
     }
-    if tables::of_topic(image, topic_id).is_some()
+    if tables::table_of_topic(image, topic_id).is_some()
         || tables::unreadable_of(image, &topic_id.to_string()).is_some()
     {
         return Err("The topic has a table already.");

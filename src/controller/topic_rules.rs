@@ -33,7 +33,7 @@ fn is_internal(config: &Config, name: &str) -> bool {
 
 /// The rules that apply to the topic `name`; `None` if there are none, or the topic is internal.
 fn rules_for(config: &Config, name: &str) -> Option<TopicRules> {
-    let rules = TopicRules::of(config)?;
+    let rules = TopicRules::from_config(config)?;
     if is_internal(config, name) { None } else { Some(rules) }
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn check_beside_others(
     changes: &[(String, Option<String>)],
 ) -> Checked {
     match changes.iter().find(|(key, _)| is_inherited(key)) {
-        Some((key, _)) if TopicRules::of(config).is_some() => Err(ApiError::new(
+        Some((key, _)) if TopicRules::from_config(config).is_some() => Err(ApiError::new(
             ErrorCode::InvalidRequest,
             format!("While there are rules for topics, {key} needs a request of its own."),
         )),
@@ -200,7 +200,9 @@ fn check_brokers(
     }
 
     // Existing topics are affected only if there are rules, and an inherited default changes.
-    if !changes.iter().any(|(key, _)| is_inherited(key)) || TopicRules::of(config).is_none() {
+    if !changes.iter().any(|(key, _)| is_inherited(key))
+        || TopicRules::from_config(config).is_none()
+    {
         return Ok(());
     }
 
@@ -246,5 +248,5 @@ fn rules_with(
             Overlay { default: stored_settings(image, ResourceType::BROKER, ""), broker: settings }
         }
     };
-    TopicRules::of(&config.with_overlay(overlay))
+    TopicRules::from_config(&config.with_overlay(overlay))
 }

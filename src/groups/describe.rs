@@ -16,7 +16,7 @@ use vltava_protocol::wire::messages::list_groups::{
 use crate::classic::{ClassicGroup, State};
 use crate::machine::{Group, GroupMachine};
 use crate::records;
-use crate::request::Surveyed;
+use crate::request::GroupSummary;
 use crate::step::Step;
 
 /// The filters of ListGroups by state and type. An empty filter matches all.
@@ -59,13 +59,13 @@ impl GroupMachine {
     }
 
     /// Summarizes every group and its offsets, for metrics.
-    pub(super) fn survey(&self) -> Vec<Surveyed> {
+    pub(super) fn survey(&self) -> Vec<GroupSummary> {
         self.groups.iter().map(|(group_id, group)| self.survey_group(group_id, group)).collect()
     }
 
     /// Summarizes one group for metrics: its state, its committed offsets, the time of the latest
     /// commit, and those topics with offsets that its members subscribe to.
-    fn survey_group(&self, group_id: &Arc<str>, group: &Group) -> Surveyed {
+    fn survey_group(&self, group_id: &Arc<str>, group: &Group) -> GroupSummary {
         let mut offsets = Vec::new();
         let mut subscribed = Vec::new();
         let mut committed_at = None;
@@ -79,7 +79,7 @@ impl GroupMachine {
             }
         }
 
-        Surveyed {
+        GroupSummary {
             group_id: group_id.clone(),
             state: group.state_name(),
             protocol: group.kind().name(),

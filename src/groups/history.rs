@@ -41,13 +41,13 @@ impl Step {
         action: &str,
     ) {
         let members = vec![format!("{client_id} at {}", host.trim_start_matches('/'))];
-        self.events.record(Event { members, ..Kind::Rebalance.event(action).of_group(group) });
+        self.events.record(Event { members, ..Kind::Rebalance.event(action).with_group(group) });
     }
 
     /// Records a rebalance that no member has caused.
     pub(crate) fn record_rebalance_cause(&self, group: &str, why: &str) {
         self.events.record(
-            Kind::Rebalance.event(format!("a rebalance began, because {why}")).of_group(group),
+            Kind::Rebalance.event(format!("a rebalance began, because {why}")).with_group(group),
         );
     }
 }
@@ -106,6 +106,6 @@ impl GroupMachine {
         for position in &lost.positions {
             event.add_partition(&position.topic, position.partition);
         }
-        self.events.record(event.of_group(&lost.group));
+        self.events.record(event.with_group(&lost.group));
     }
 }

@@ -21,7 +21,7 @@ use vltava_protocol::undo::{How, LostOffsets, Position, Restoring};
 
 /// Stores the offsets that one decision destroys, without blocking. The first argument is the id of
 /// any group of the shard. The returned reference is alive until the offsets are on disk.
-pub type Keep = Arc<dyn Fn(&str, Vec<LostOffsets>) -> Weak<()> + Send + Sync>;
+pub type LostOffsetsSink = Arc<dyn Fn(&str, Vec<LostOffsets>) -> Weak<()> + Send + Sync>;
 
 /// The sender of a request that may destroy offsets.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,7 @@ impl Committed {
 
 impl GroupMachine {
     /// Sets the receiver of destroyed offsets.
-    pub fn with_keeper(mut self, keep: Keep) -> Self {
+    pub fn with_lost_offsets_sink(mut self, keep: LostOffsetsSink) -> Self {
         self.keep = Some(keep);
         self
     }

@@ -17,7 +17,7 @@ use crate::consumer::protocol::ConsumerGroup;
 use crate::expiry::{DeletedTopic, PAUSE_MS};
 use crate::history;
 use crate::kind::GroupKind;
-use crate::losses::{Keep, Sender};
+use crate::losses::{LostOffsetsSink, Sender};
 use crate::member_count::MemberCount;
 use crate::modern::any::ModernGroup;
 use crate::offsets::{Offsets, ProducerId};
@@ -169,7 +169,7 @@ pub struct GroupMachine {
     /// Deleted topics that still have offsets.
     pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
     member_count: MemberCount,
-    pub(super) keep: Option<Keep>,
+    pub(super) keep: Option<LostOffsetsSink>,
     pub(super) events: Recorder,
     /// One reference for each undo note about a deleted topic's offsets. It is alive until the note
     /// is on disk.

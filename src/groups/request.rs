@@ -132,7 +132,7 @@ pub enum GroupRequest {
 
 /// The state of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Surveyed {
+pub struct GroupSummary {
     /// The group id.
     pub group_id: Arc<str>,
     /// Kafka's name of the group's state.
@@ -175,7 +175,7 @@ pub enum GroupReply {
     /// To [`GroupRequest::List`].
     List(ListGroupsResponse),
     /// To [`GroupRequest::Survey`], one for each group.
-    Survey(Vec<Surveyed>),
+    Survey(Vec<GroupSummary>),
     /// To [`GroupRequest::HasApplied`].
     HasApplied(bool),
     /// To [`GroupRequest::Describe`], one for each group.

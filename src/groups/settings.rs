@@ -149,7 +149,7 @@ pub struct GroupSettings {
 
 impl GroupSettings {
     /// The settings in a node's configuration.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         Self {
             max_size: usize::try_from(config.group_max_size()).unwrap_or(1),
             initial_rebalance_delay_ms: Millis::from(config.group_initial_rebalance_delay_ms()),
@@ -165,7 +165,7 @@ impl GroupSettings {
                 .and_then(Codec::from_id)
                 .unwrap_or_default(),
             consumer: ConsumerSettings::from_config(config),
-            share: ShareSettings::of(config),
+            share: ShareSettings::from_config(config),
             streams: StreamsSettings::from_config(config),
             ..Self::default()
         }
@@ -199,6 +199,6 @@ mod tests {
 
     #[test]
     fn the_defaults_match_the_table_of_settings() {
-        assert_eq!(GroupSettings::of(&Config::combined([])), GroupSettings::default());
+        assert_eq!(GroupSettings::from_config(&Config::combined([])), GroupSettings::default());
     }
 }

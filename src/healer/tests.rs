@@ -45,7 +45,7 @@ impl Model {
         let all: Vec<Vec<NodeId>> = (0..24).map(replicas).collect();
         let all: Vec<&[NodeId]> = all.iter().map(Vec::as_slice).collect();
         Self {
-            view: View { layout: Layout::of(racks, &all), ..View::default() },
+            view: View { layout: Layout::for_tests(racks, &all), ..View::default() },
             healer: Healer::default(),
             settings: Settings {
                 level: Level::On,
@@ -488,7 +488,7 @@ fn a_move_that_has_become_unsafe_is_cancelled() {
 fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
     let mut model = Model::new(&[""; 3], 3);
     model.set_serving(4, true);
-    let small = Layout::of(&[], &[&[4, 1, 2]]).partitions.into_values();
+    let small = Layout::for_tests(&[], &[&[4, 1, 2]]).partitions.into_values();
     model.view.layout.partitions.extend(small.map(|one| (TopicPartition::new("small", 0), one)));
     model.run(10);
     assert_eq!(model.held(4), 18);

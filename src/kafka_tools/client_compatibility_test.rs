@@ -88,7 +88,7 @@ impl Expected {
         let is = |name| parsed.value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let nodes = TOOL.number::<i32>(parsed, "num-cluster-nodes")?.unwrap_or(0);
         let text = |name| parsed.value(name).unwrap_or_default().to_owned();
-        let file = parsed.value("command-config").map(tool::properties_of).transpose();
+        let file = parsed.value("command-config").map(tool::read_properties).transpose();
         let mut properties =
             file.map_err(|thrown| TOOL.wrong(thrown.to_string()))?.unwrap_or_default();
         properties.push(("bootstrap.servers".to_owned(), text("bootstrap-server")));

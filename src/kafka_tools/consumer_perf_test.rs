@@ -41,8 +41,8 @@ struct Options {
 fn options(args: &[String]) -> Result<Options, Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["bootstrap-server"])?;
-    given.one_of(["include", "topic"])?;
-    given.one_of(["messages", "num-records"])?;
+    given.require_either(["include", "topic"])?;
+    given.require_either(["messages", "num-records"])?;
     let records = records(&given)?;
     let interval = Duration::from_millis(interval_ms(&given)?.unsigned_abs());
     let timeout = timeout(&given)?;

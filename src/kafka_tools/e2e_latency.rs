@@ -69,7 +69,7 @@ fn options(args: &[String]) -> Result<Options, Stop> {
         return Err(Stop::Usage("Value for --num-records must be positive.".to_owned()));
     }
 
-    let properties = given.value("command-config")?.map(tool::properties_of).transpose()?;
+    let properties = given.value("command-config")?.map(tool::read_properties).transpose()?;
     Ok(Options {
         records: u64::try_from(records).unwrap_or(0),
         size: unsigned("record-size")?,

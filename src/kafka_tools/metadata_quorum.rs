@@ -55,7 +55,7 @@ fn execute(parsed: &Parsed, id: NodeId) -> Result<(), Exception> {
                     "add-controller needs the new controller's configuration as --command-config.",
                 ));
             };
-            let properties = tool::properties_of(path)?;
+            let properties = tool::read_properties(path)?;
             tool::run(add(&mut cluster, &properties, parsed.has("dry-run")))
         }
     }
@@ -383,7 +383,7 @@ fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Except
 
 /// Finds the listener `name` in the property `key`. An empty host stands for this machine's name.
 fn find_listener(properties: &Properties, key: &str, name: &str) -> Option<Listener> {
-    let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
+    let mut listed = list_items(property(properties, key)?).filter_map(Address::parse_listener);
     let Address { host, port, .. } =
         listed.find(|address| address.protocol.eq_ignore_ascii_case(name))?;
     let host = if host.is_empty() { host_name() } else { host };

@@ -51,7 +51,7 @@ struct Options {
 fn options(args: &[String]) -> Result<(Given, Options), Stop> {
     let given = USAGE.parse_some(args)?;
     given.require(&["topic", "bootstrap-server"])?;
-    given.one_of(["messages", "num-records"])?;
+    given.require_either(["messages", "num-records"])?;
     given.exclude("consumer.config", &["command-config"])?;
     for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
         if given.has(old) {

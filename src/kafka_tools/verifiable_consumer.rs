@@ -76,7 +76,7 @@ fn consumer_settings(
     let mut properties = Vec::new();
     for file in ["consumer.config", "command-config"] {
         if let Some(path) = parsed.value(file) {
-            properties.extend(tool::properties_of(path)?);
+            properties.extend(tool::read_properties(path)?);
         }
     }
     if parsed.has("consumer.config") {
@@ -117,7 +117,7 @@ async fn consume(options: Options) -> i32 {
     let mut consumer = Consumer::new(options.consumer);
     let mut remaining = options.max;
     let mut code = 0;
-    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut interrupt = std::pin::pin!(tool::interrupted_or_hung_up());
 
     while remaining > 0 {
         let polled = tokio::select! {
@@ -163,14 +163,14 @@ fn consume_chunk(
     verbose: bool,
     remaining: &mut u64,
 ) -> Result<(), Exception> {
-    let topic = chunk.place.topic.as_str();
-    let partition = chunk.place.partition;
+    let topic = chunk.partition.topic.as_str();
+    let partition = chunk.partition.partition;
     let mut count = 0_u64;
     let mut first = None::<Offset>;
     let mut last = 0;
     let next = chunk.records(|_, record| {
         if verbose {
-            say(&record_data_line(&chunk.place, record));
+            say(&record_data_line(&chunk.partition, record));
         }
         count += 1;
         first.get_or_insert(record.offset);

@@ -89,7 +89,7 @@ fn producer_properties(parsed: &Parsed, acks: i32) -> Result<Properties, Excepti
     ];
     for file in ["producer.config", "command-config"] {
         if let Some(path) = parsed.value(file) {
-            properties.extend(tool::properties_of(path)?);
+            properties.extend(tool::read_properties(path)?);
         }
     }
 
@@ -116,7 +116,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     let mut sent = 0_u64;
     let mut acked = 0_u64;
     let mut code = 0;
-    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut interrupt = std::pin::pin!(tool::interrupted_or_hung_up());
 
     'sending: while sent < options.max {
         // Until the next record is due, keep the producer running and print its outcomes.

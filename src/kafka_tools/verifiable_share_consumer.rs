@@ -74,7 +74,7 @@ fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception
     }
 
     let value = |name: &str| parsed.value(name).unwrap_or_default().to_owned();
-    let properties = match parsed.value("command-config").map(tool::properties_of).transpose() {
+    let properties = match parsed.value("command-config").map(tool::read_properties).transpose() {
         Ok(properties) => properties.unwrap_or_default(),
         Err(thrown) => return Err(TOOL.wrong(&thrown.message)),
     };
@@ -147,7 +147,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
     let mut renewed = BTreeMap::new();
     let mut acknowledged = 0;
     let mut code = 0;
-    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut interrupt = std::pin::pin!(tool::interrupted_or_hung_up());
     while acknowledged < options.max {
         let polled = tokio::select! {
             polled = consumer.poll(None) => polled,

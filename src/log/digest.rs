@@ -15,7 +15,7 @@ use twox_hash::XxHash3_64;
 use crate::cleaner::{OffsetMap, for_each_record};
 use crate::files::File;
 use crate::reference::Reference;
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::Segment;
 use crate::view::PartitionView;
 use vltava_protocol::comparison::{Answer, Keys, PARTS, Scope};
@@ -148,7 +148,7 @@ impl Digest {
         let mut buffer = Vec::new();
         while answer == Answer::Pending && self.next < end && scanner.position() < stop_position {
             let position = scanner.position();
-            let corrupt = |bad: Bad| segment.corrupt(position, &bad);
+            let corrupt = |bad: ScanError| segment.corrupt(position, &bad);
             let Some(located) = scanner.next_header().map_err(corrupt)? else { break };
             let batch = scanner.batch(&located).map_err(corrupt)?;
             batch.check_crc().map_err(|error| corrupt(error.into()))?;
@@ -174,7 +174,7 @@ impl Digest {
     fn add(&mut self, batch: &Batch<'_>) -> Result<Answer, Error> {
         let header = batch.header();
         // A diskless topic's log has references, which stand for batches in object storage.
-        let reference = Reference::of(batch)?;
+        let reference = Reference::parse(batch)?;
         let is_aborted = self.is_aborted(header);
 
         let Some(keys) = self.scope.keys else {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::epochs::{self, Epochs};
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::{Place, Segment};
 use crate::settings::LogSettings;
 use crate::{OpenOptions, names};
@@ -66,7 +66,7 @@ fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, E
         loop {
             let header = match scanner.next_header() {
                 Ok(Some(located)) => located.header,
-                Err(Bad::Io(error)) => {
+                Err(ScanError::Io(error)) => {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
                 // Recovery deals with damaged batches later.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::index::floor_timestamp;
 use crate::reference::is_reference;
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::Segment;
 use crate::view::PartitionView;
 use vltava_protocol::error::Error;
@@ -107,7 +107,7 @@ fn find(
     offset: Offset,
     wanted: impl Fn(&PartialRecord) -> bool,
 ) -> Result<Option<TimedOffset>, SearchError> {
-    let corrupt = |position: u64, bad: &Bad| damaged(segment, segment.corrupt(position, bad));
+    let corrupt = |position: u64, bad: &ScanError| damaged(segment, segment.corrupt(position, bad));
     let size = segment.size();
     let first = segment.locate(offset, size).map_err(|error| damaged(segment, error))?;
     let Some(first) = first else { return Ok(None) };

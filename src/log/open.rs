@@ -138,7 +138,7 @@ impl Log {
     }
 
     /// Drops a blank log, and removes its files from the view.
-    pub fn let_go(self) {
+    pub fn drop_blank(self) {
         debug_assert!(
             self.is_blank(),
             "{}: dropped as blank although it has records",

@@ -20,7 +20,7 @@ use crate::files::{File, read_exact_at};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::producers::{Producers, marker, snapshot};
 use crate::reference::Reference;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use crate::segment::{Place, Segment};
 use crate::settings::LogSettings;
 use crate::{names, txn_index};
@@ -33,7 +33,7 @@ const RUN_BYTES: u64 = 256 << 10;
 
 /// The content of a remote segment to be uploaded.
 #[derive(Debug)]
-pub struct Original {
+pub struct SegmentUpload {
     /// The plain batches, unless there are `references`.
     pub file: Arc<dyn File>,
     /// The stored batches, if any is a diskless reference. Size and indexes describe the real batches.
@@ -88,7 +88,7 @@ struct Indexing {
 
 impl Indexing {
     /// Adds a batch that ends at the relative offset `offset`, and whose plain form has `len` bytes.
-    fn add(&mut self, located: &Found, offset: u32, len: u64, interval: u64) {
+    fn add(&mut self, located: &LocatedBatch, offset: u32, len: u64, interval: u64) {
         if self.runs.last().is_none_or(|run| self.size - run.plain >= RUN_BYTES) {
             self.runs.push(RunStart { plain: self.size, stored: located.position });
         }
@@ -125,12 +125,12 @@ impl Segment {
     ///
     /// `end` is the base offset of the next segment, `epochs` are the log's leader epochs, and
     /// `interval` is `index.interval.bytes`. Fails with `Corrupt` or `Io`.
-    pub fn original(
+    pub fn prepare_upload(
         self: &Arc<Self>,
         end: Offset,
         mut epochs: Epochs,
         interval: u32,
-    ) -> Result<Original, Error> {
+    ) -> Result<SegmentUpload, Error> {
         // Without a valid snapshot at `end`, the producers are replayed while the batches are
         // checked.
         let path = self.place().dir().join(names::file(end, names::SNAPSHOT));
@@ -174,7 +174,7 @@ impl Segment {
             None => snapshot::encode(replayed.unwrap_or_default().active()),
         };
 
-        Ok(Original {
+        Ok(SegmentUpload {
             references,
             file,
             size: indexing.size,
@@ -209,12 +209,12 @@ impl Segment {
         while let Some(located) =
             scanner.next_header().map_err(|bad| self.corrupt(scanner.position(), &bad))?
         {
-            let corrupt = |bad: Bad| self.corrupt(located.position, &bad);
+            let corrupt = |bad: ScanError| self.corrupt(located.position, &bad);
             let last = located.header.last_offset();
             // Check the offset's range separately: the batch's crc does not cover its base offset.
             let relative_offset = match u32::try_from(last - self.base_offset()) {
                 Ok(relative_offset) if last < end => relative_offset,
-                _ => return Err(corrupt(Bad::Order(last))),
+                _ => return Err(corrupt(ScanError::Order(last))),
             };
             let batch = scanner.batch(&located).map_err(corrupt)?;
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
@@ -229,7 +229,7 @@ impl Segment {
             // The indexes describe the upload: batches without encryption, and real ones for
             // references.
             let plain = self.place().plain(batch, &mut buffer)?;
-            let reference = Reference::of(&plain)?;
+            let reference = Reference::parse(&plain)?;
             indexing.has_references |= reference.is_some();
             let len = reference.map_or(plain.bytes().len() as u64, |real| real.size.into());
             indexing.add(&located, relative_offset, len, u64::from(interval));

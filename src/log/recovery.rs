@@ -34,7 +34,7 @@ use crate::open::ignore_shortage;
 use crate::producers::{Marker, Producers, marker, snapshot};
 use crate::rebuild::rebuild_producers;
 use crate::rewrite::rewrite;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use crate::segment::{Newest, Place, Segment};
 use crate::settings::LogSettings;
 use crate::txn_index::AbortedTxn;
@@ -564,7 +564,7 @@ impl Loading<'_> {
             {
                 Ok(Some(located)) => located,
                 Ok(None) => break None,
-                Err(Bad::Io(error)) => {
+                Err(ScanError::Io(error)) => {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
                 Err(_)
@@ -626,11 +626,11 @@ impl Loading<'_> {
         &self,
         scanner: &mut Scanner<'_>,
         base_offset: Offset,
-    ) -> Result<Option<(Found, Option<Marker>)>, Bad> {
+    ) -> Result<Option<(LocatedBatch, Option<Marker>)>, ScanError> {
         let Some(located) = scanner.next_header()? else { return Ok(None) };
         // An index entry could not hold this relative offset, so this node never wrote the batch.
         if located.header.last_offset().saturating_sub(base_offset) > Offset::from(i32::MAX) {
-            return Err(Bad::Order(located.header.last_offset()));
+            return Err(ScanError::Order(located.header.last_offset()));
         }
         let batch = scanner.batch(&located)?;
         batch.check_crc()?;
@@ -645,9 +645,9 @@ impl Loading<'_> {
             let has_key = self
                 .place
                 .has_data_key(id)
-                .map_err(|error| Bad::Io(io::Error::other(error.to_string())))?;
+                .map_err(|error| ScanError::Io(io::Error::other(error.to_string())))?;
             if !has_key {
-                return Err(Bad::Key(id));
+                return Err(ScanError::Key(id));
             }
         }
 

@@ -26,7 +26,7 @@ const BODY_BYTES: usize = 45;
 pub const SIZE: usize = BatchHeader::SIZE + BODY_BYTES;
 /// The number of objects in one folder.
 const FOLDER_OBJECTS: u64 = 1_024;
-/// The number of objects that share a bit of [`Needs`].
+/// The number of objects that share a bit of [`ObjectSet`].
 const BIT_OBJECTS: u64 = FOLDER_OBJECTS / 128;
 
 /// The name of a shared object.
@@ -47,7 +47,7 @@ impl ObjectId {
     }
 
     /// The first object of the folder of `node` that is called `FIRST.RUN`.
-    pub fn of_folder(node: NodeId, folder: &str) -> Option<Self> {
+    pub fn parse_folder(node: NodeId, folder: &str) -> Option<Self> {
         let (number, run) = folder.split_once('.')?;
         Some(Self { node, run: run.parse().ok()?, number: number.parse().ok()? })
     }
@@ -96,7 +96,7 @@ pub const fn is_reference(header: &BatchHeader) -> bool {
 
 impl Reference {
     /// Parses `batch` as a reference; none for a batch with records. Error: `Corrupt`, also for an unknown version.
-    pub fn of(batch: &Batch<'_>) -> Result<Option<Self>, Error> {
+    pub fn parse(batch: &Batch<'_>) -> Result<Option<Self>, Error> {
         if !is_reference(batch.header()) {
             return Ok(None);
         }
@@ -196,14 +196,14 @@ pub(super) fn extra_referenced_bytes(header: &BatchHeader, bytes: &[u8]) -> i64 
 
 /// A set of shared objects. It is compact because eight neighbouring objects share one bit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct ObjectSet {
     /// The bitmap of objects for each object store folder, keyed by the folder's first object.
     folders: BTreeMap<ObjectId, u128>,
     /// The highest object number added, for each broker and each start of that broker.
     newest: BTreeMap<(NodeId, Uuid), u64>,
 }
 
-impl Needs {
+impl ObjectSet {
     /// Adds an object to the set, along with the neighbours that share its bit.
     pub fn add(&mut self, object: ObjectId) {
         *self.folders.entry(object.first_in_folder()).or_default() |= object.bit();
@@ -250,7 +250,7 @@ impl Needs {
         }
     }
 
-    /// Reads the bytes of [`Needs::encode`].
+    /// Reads the bytes of [`ObjectSet::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut needs = Self::default();
         for mut entry in bytes.chunks(44) {

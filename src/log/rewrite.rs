@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::files::File;
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::Segment;
 use crate::{Log, names};
 use vltava_protocol::error::Error;
@@ -117,7 +117,7 @@ pub(super) fn rewrite(segment: &Arc<Segment>, position: u64) -> Result<(), Error
 }
 
 /// Appends the next batch to `chunk`; false at the end.
-fn next_batch(scanner: &mut Scanner<'_>, chunk: &mut Vec<u8>) -> Result<bool, Bad> {
+fn next_batch(scanner: &mut Scanner<'_>, chunk: &mut Vec<u8>) -> Result<bool, ScanError> {
     let Some(located) = scanner.next_header()? else { return Ok(false) };
     let batch = scanner.batch(&located)?;
     batch.check_crc()?;

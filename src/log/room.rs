@@ -148,7 +148,7 @@ impl Room {
     }
 
     /// As [`Room::is_full`], but also notices a disk that others have filled while this node wrote nothing.
-    pub fn look_whether_full(&self) -> bool {
+    pub fn check_whether_full(&self) -> bool {
         if self.free() == Some(0) {
             self.ran_out(0);
         }
@@ -253,10 +253,10 @@ mod tests {
         memory.set_capacity(Some(CAPACITY));
         let logs = start(&memory);
         let room = logs.dirs()[0].room();
-        assert!(!room.look_whether_full());
+        assert!(!room.check_whether_full());
         memory.set_capacity(Some(memory.used()));
-        assert!(room.look_whether_full());
+        assert!(room.check_whether_full());
         memory.set_capacity(None);
-        assert!(!room.look_whether_full());
+        assert!(!room.check_whether_full());
     }
 }

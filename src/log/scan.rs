@@ -11,7 +11,7 @@ use std::io;
 use crate::files::File;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
-use vltava_runtime::system::Loan;
+use vltava_runtime::system::PinnedPages;
 
 /// The read size in bytes when only batch headers are scanned.
 const HEADER_WINDOW: usize = 4 << 10;
@@ -20,14 +20,14 @@ const BATCH_WINDOW: usize = 1 << 20;
 
 /// A batch that a scan has found: its position and header.
 #[derive(Clone, Copy, Debug)]
-pub struct Found {
+pub struct LocatedBatch {
     /// The position of the batch's first byte.
     pub position: u64,
     /// The batch's header.
     pub header: BatchHeader,
 }
 
-impl Found {
+impl LocatedBatch {
     /// The position after the batch's last byte.
     pub const fn end(&self) -> u64 {
         self.position + self.header.size_in_bytes() as u64
@@ -36,7 +36,7 @@ impl Found {
 
 /// The reason why a scan stopped before the end.
 #[derive(Debug, thiserror::Error)]
-pub enum Bad {
+pub enum ScanError {
     /// The read failed.
     #[error("{0}")]
     Io(#[from] io::Error),
@@ -78,7 +78,7 @@ pub struct Scanner<'a> {
     /// Whether the buffer keeps all bytes of the walk.
     keeps_all: bool,
     /// Pins the cached pages that the buffer is filled from, so that they can be sent afterwards.
-    loan: Option<&'a mut dyn Loan>,
+    loan: Option<&'a mut dyn PinnedPages>,
 }
 
 impl<'a> Scanner<'a> {
@@ -110,7 +110,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// For a walk whose batches are needed afterwards: [`Scanner::into_buffer`] then begins with them.
-    pub(crate) fn keeping_in(self, buffer: Vec<u8>, loan: Option<&'a mut dyn Loan>) -> Self {
+    pub(crate) fn keeping_in(self, buffer: Vec<u8>, loan: Option<&'a mut dyn PinnedPages>) -> Self {
         Self { buffer, loan, keeps_all: true, ..self }
     }
 
@@ -125,27 +125,27 @@ impl<'a> Scanner<'a> {
 
     /// Reads the header of the next batch, checks its length and offsets, and moves past the batch.
     /// Returns `None` at the end.
-    pub fn next_header(&mut self) -> Result<Option<Found>, Bad> {
+    pub fn next_header(&mut self) -> Result<Option<LocatedBatch>, ScanError> {
         // A damaged index may lead to any position.
-        let left = self.end.checked_sub(self.position).ok_or(Bad::Short)?;
+        let left = self.end.checked_sub(self.position).ok_or(ScanError::Short)?;
         if left == 0 {
             return Ok(None);
         }
         if left < BatchHeader::SIZE as u64 {
-            return Err(Bad::Short);
+            return Err(ScanError::Short);
         }
 
-        let header =
-            BatchHeader::parse(self.bytes(self.position, BatchHeader::SIZE)?)?.ok_or(Bad::Short)?;
-        let located = Found { position: self.position, header };
+        let header = BatchHeader::parse(self.bytes(self.position, BatchHeader::SIZE)?)?
+            .ok_or(ScanError::Short)?;
+        let located = LocatedBatch { position: self.position, header };
         if located.end() > self.end {
-            return Err(Bad::Short);
+            return Err(ScanError::Short);
         }
         if header.last_offset_delta < 0 {
-            return Err(Bad::Backwards);
+            return Err(ScanError::Backwards);
         }
         if header.base_offset < self.expected {
-            return Err(Bad::Order(header.base_offset));
+            return Err(ScanError::Order(header.base_offset));
         }
 
         self.position = located.end();
@@ -154,14 +154,14 @@ impl<'a> Scanner<'a> {
     }
 
     /// The whole batch that [`Scanner::next_header`] has found.
-    pub fn batch(&mut self, located: &Found) -> Result<Batch<'_>, Bad> {
+    pub fn batch(&mut self, located: &LocatedBatch) -> Result<Batch<'_>, ScanError> {
         let bytes = self.bytes(located.position, located.header.size_in_bytes())?;
-        Batch::parse(bytes)?.ok_or(Bad::Short)
+        Batch::parse(bytes)?.ok_or(ScanError::Short)
     }
 
     /// Returns `len` bytes at `position` in the file. If the buffer lacks them, they are read, with
     /// as many following bytes as the read size (`window`) allows.
-    fn bytes(&mut self, position: u64, len: usize) -> Result<&[u8], Bad> {
+    fn bytes(&mut self, position: u64, len: usize) -> Result<&[u8], ScanError> {
         // The index of `position` in the buffer, unless it lies before the buffer.
         let index =
             position.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
@@ -195,6 +195,6 @@ impl<'a> Scanner<'a> {
             loan.hold(read_position, end - self.filled);
         }
         self.filled += self.file.read_at(&mut self.buffer[self.filled..end], read_position)?;
-        self.buffer[..self.filled].get(from..from + len).ok_or(Bad::Short)
+        self.buffer[..self.filled].get(from..from + len).ok_or(ScanError::Short)
     }
 }

@@ -18,7 +18,7 @@ use crate::names::{
     self, CLEANED, DELETED, ENCRYPTION_KEYS, INDEX, LEADER_EPOCHS, LOG, SEGMENT_SUFFIXES, SNAPSHOT,
     SWAP, TIME_INDEX, leading_offset,
 };
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::Place;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
@@ -176,7 +176,7 @@ fn read_end_offset(place: &Place, name: &str, base: Offset) -> Result<Offset, Er
         match scanner.next_header() {
             Ok(Some(located)) => end = located.header.next_offset(),
             // Fail on an I/O error: with too low an end offset, old segments would stay beside the new one.
-            Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
+            Err(ScanError::Io(error)) => return Err(Error::io(path.display())(error)),
             Ok(None) | Err(_) => return Ok(end),
         }
     }

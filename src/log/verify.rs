@@ -19,11 +19,11 @@ use parking_lot::Mutex;
 use crate::encryption::is_encrypted;
 use crate::files::{File, page_cache};
 use crate::names;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use crate::segment::Segment;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
-use vltava_runtime::system::Loan;
+use vltava_runtime::system::PinnedPages;
 
 /// The size from which a piece takes no further batch. It stays in the processor's cache until it is sent.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -65,7 +65,7 @@ impl Findings {
     }
 
     /// Records whether a batch that was read is transactional.
-    pub(super) fn note(&self, located: &Found) {
+    pub(super) fn note(&self, located: &LocatedBatch) {
         if located.header.is_transactional() && !self.has_transactions() {
             self.has_transactions.store(true, Ordering::Release);
         }
@@ -94,7 +94,7 @@ impl Origin {
         range: Range<u64>,
         room: usize,
         buffer: &mut Vec<u8>,
-        loan: Option<&mut dyn Loan>,
+        loan: Option<&mut dyn PinnedPages>,
     ) -> io::Result<usize> {
         let segment = &*self.segment;
         let mut check =
@@ -131,7 +131,7 @@ impl Segment {
             match scanner.next_header() {
                 Ok(Some(located)) => self.findings.note(&located),
                 Ok(None) => break,
-                Err(Bad::Io(error)) => return Err(error),
+                Err(ScanError::Io(error)) => return Err(error),
                 // The reader will not get past the damage.
                 Err(_) => return Ok(()),
             }
@@ -199,8 +199,8 @@ impl Check<'_> {
         from: u64,
         room: usize,
         buffer: &mut Vec<u8>,
-        loan: Option<&mut dyn Loan>,
-    ) -> io::Result<(u64, Option<Bad>)> {
+        loan: Option<&mut dyn PinnedPages>,
+    ) -> io::Result<(u64, Option<ScanError>)> {
         // The scan may look at one header beyond `self.to`. A truncation lowers the size before it
         // publishes the new end, and cuts the file after that, so `self.to` may exceed the size.
         let size = self.segment.size().max(self.to);
@@ -213,7 +213,7 @@ impl Check<'_> {
         let mut unconfirmed = None::<ValidEnd>;
         let bad = loop {
             let next = scanner.next_header();
-            let is_out_of_order = matches!(next, Err(Bad::Order(_)));
+            let is_out_of_order = matches!(next, Err(ScanError::Order(_)));
             if let Some(confirmed) = unconfirmed.take()
                 && !is_out_of_order
             {
@@ -222,13 +222,13 @@ impl Check<'_> {
             }
 
             match next {
-                Err(Bad::Io(error)) => return Err(error),
+                Err(ScanError::Io(error)) => return Err(error),
                 // Enough is confirmed. Damage in the following batch is left to its own reader.
                 _ if end >= stop => break None,
                 Ok(None) => break None,
                 Ok(Some(located)) => match self.batch(&mut scanner, &located) {
                     Ok(next) => unconfirmed = Some(next),
-                    Err(Bad::Io(error)) => return Err(error),
+                    Err(ScanError::Io(error)) => return Err(error),
                     Err(bad) => break Some(bad),
                 },
                 Err(bad) => break Some(bad),
@@ -243,16 +243,20 @@ impl Check<'_> {
     }
 
     /// Checks the offsets, the length and the crc of one batch, and returns where it ends.
-    fn batch(&self, scanner: &mut Scanner<'_>, located: &Found) -> Result<ValidEnd, Bad> {
+    fn batch(
+        &self,
+        scanner: &mut Scanner<'_>,
+        located: &LocatedBatch,
+    ) -> Result<ValidEnd, ScanError> {
         let last = located.header.last_offset();
         if !self.offsets.contains(&last) {
-            return Err(Bad::Order(located.header.base_offset));
+            return Err(ScanError::Order(located.header.base_offset));
         }
         if last.saturating_sub(self.segment.base_offset()) > Offset::from(i32::MAX) {
-            return Err(Bad::Order(last));
+            return Err(ScanError::Order(last));
         }
         if located.end() > self.to {
-            return Err(Bad::Short);
+            return Err(ScanError::Short);
         }
 
         scanner.batch(located)?.check_crc()?;

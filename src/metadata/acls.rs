@@ -36,7 +36,7 @@ impl Rules {
     }
 
     /// The ACLs of all principals that begin with `kind`, such as `Group:`.
-    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Acl> {
+    pub fn for_principal_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Acl> {
         self.by_principal
             .range::<_, str>((Bound::Included(kind), Bound::Unbounded))
             .take_while(move |(principal, _)| principal.starts_with(kind))
@@ -193,7 +193,7 @@ impl AclsImage {
 
     /// Returns the ACLs of `principal` with exactly this operation and type of resource, each with
     /// its id. If `name` is given, returns only those whose pattern has exactly that name.
-    pub fn of<'a>(
+    pub fn for_principal<'a>(
         &'a self,
         principal: &'a str,
         (operation, resource_type): (i8, i8),

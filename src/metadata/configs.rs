@@ -88,7 +88,7 @@ impl ConfigsImage {
 
     /// The topics whose settings differ from those in `other`. If one image follows from the other, this costs only as
     /// much as has changed between them.
-    pub fn topics_unlike(&self, other: &Self) -> Vec<Arc<str>> {
+    pub fn differing_topics(&self, other: &Self) -> Vec<Arc<str>> {
         let topics = self.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default();
         let other_topics = other.kinds.get(&ResourceType::TOPIC).cloned().unwrap_or_default();
         topics
@@ -101,7 +101,7 @@ impl ConfigsImage {
     }
 
     /// The resources of the kind `kind` that have settings, in the order of names.
-    pub fn of_kind(
+    pub fn resources(
         &self,
         kind: ResourceType,
     ) -> impl Iterator<Item = (&Arc<str>, &Arc<ConfigMap>)> {
@@ -121,7 +121,7 @@ impl ConfigsImage {
     }
 
     /// The names of the duplicates that differ from those in `other`.
-    pub fn copies_unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+    pub fn differing_copies<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
         self.copies.diff(&other.copies).map(|item| match item {
             DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } => name,
             DiffItem::Remove(name, _) => name,

@@ -315,7 +315,7 @@ impl Delta {
                 // records.
                 clean_since: CleanSince(record.leader_epoch),
                 // Vltava's own state travels in tagged fields, which Kafka ignores.
-                inherited: Inherited::of(&record.unknown_tags),
+                inherited: Inherited::from_tags(&record.unknown_tags),
             },
         );
         self.note_partition_changed(record.topic_id, record.partition_id);
@@ -517,7 +517,7 @@ pub fn merge(
     if record.leader_recovery_state != -1 {
         partition.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
     }
-    partition.inherited = Inherited::of(&record.unknown_tags).or(partition.inherited);
+    partition.inherited = Inherited::from_tags(&record.unknown_tags).or(partition.inherited);
     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
     Ok(())
 }

@@ -41,7 +41,7 @@ pub fn changes_pseudonyms(before: &ConfigMap, after: &ConfigMap) -> bool {
 }
 
 /// Returns the masked tags whose fields a change of settings may uncover.
-pub fn lifted<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
+pub fn uncovered_tags<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a str> {
     let shown_before = listed(before, EXCEPT);
     let shown_after = listed(after, EXCEPT);
     let shows_more = !shown_before.is_empty()
@@ -71,7 +71,7 @@ pub fn settings_of<'a>(image: &'a Image, topic: &str) -> Option<&'a ConfigMap> {
 pub fn masked_topics(image: &Image) -> impl Iterator<Item = (&str, &ConfigMap)> {
     image
         .configs
-        .of_kind(ResourceType::TOPIC)
+        .resources(ResourceType::TOPIC)
         .map(|(name, settings)| (&**name, &**settings))
         .filter(|(_, settings)| tags_in(settings).next().is_some())
 }

@@ -134,7 +134,7 @@ pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     }
 
     // A state that cannot be read must not open the topic for writes.
-    copies.get(&topic_key(id)).is_some_and(|text| Phase::of(text) != Some(Phase::Stopped))
+    copies.get(&topic_key(id)).is_some_and(|text| Phase::decode(text) != Some(Phase::Stopped))
 }
 
 /// Whether a planned switch has brought a topic here, with its producers.

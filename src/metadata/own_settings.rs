@@ -47,12 +47,12 @@ pub fn is_own(kind: ResourceType, key: &str) -> bool {
 }
 
 /// The name of the duplicate of a topic's setting.
-pub fn of_topic(key: &str, id: TopicId) -> String {
+pub fn topic_copy_name(key: &str, id: TopicId) -> String {
     format!("{TOPIC}{key}:{id}")
 }
 
 /// The name of the duplicate of a group's setting; none if it is too long for a record.
-pub fn of_group(key: &str, group: &str) -> Option<String> {
+pub fn group_copy_name(key: &str, group: &str) -> Option<String> {
     let name = format!("{GROUP}{key}:{group}");
     i16::try_from(name.len()).is_ok().then_some(name)
 }
@@ -98,5 +98,5 @@ pub fn former_master_key<'a>(image: &'a Image, topic: &str) -> Option<&'a str> {
     if copies.is_empty() {
         return None;
     }
-    copies.get(&of_topic(FORMER_ENCRYPTION_KEY, image.topics.id(topic)?)).map(String::as_str)
+    copies.get(&topic_copy_name(FORMER_ENCRYPTION_KEY, image.topics.id(topic)?)).map(String::as_str)
 }

@@ -25,7 +25,7 @@ use vltava_protocol::wire::stored::metadata::{
 
 /// Calls `visit` with each record of one batch of the metadata log, and its offset. A control batch
 /// has none. `bytes_max` limits the uncompressed size of the batch.
-pub fn each_record(
+pub fn for_each_record(
     batch: &Batch<'_>,
     bytes_max: usize,
     mut visit: impl FnMut(Offset, MetadataRecord) -> Result<(), Error>,

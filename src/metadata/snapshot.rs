@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::delta::Delta;
 use crate::features::MetadataVersion;
 use crate::image::{Image, Provenance};
-use crate::records::{each_record, record_version};
+use crate::records::{for_each_record, record_version};
 use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
@@ -54,7 +54,7 @@ impl SnapshotId {
     pub const BOOTSTRAP: Self = Self { offset: 0, epoch: 0 };
 
     /// The id of a snapshot of an image that reaches up to `provenance`.
-    pub const fn of(provenance: Provenance) -> Self {
+    pub const fn from_provenance(provenance: Provenance) -> Self {
         Self { offset: provenance.snapshot_offset(), epoch: provenance.epoch }
     }
 
@@ -189,7 +189,8 @@ impl std::fmt::Debug for SnapshotWriter {
 /// The snapshot of `image`, made at the time `now`.
 pub fn encode(image: &Image, contents: &Contents, now: Millis) -> Result<Bytes, Error> {
     let version = image.features.metadata_version();
-    let mut writer = SnapshotWriter::new(SnapshotId::of(image.provenance), contents, now);
+    let mut writer =
+        SnapshotWriter::new(SnapshotId::from_provenance(image.provenance), contents, now);
     let mut outcome = Ok(());
     image.visit_records(version, |record| {
         if outcome.is_ok() {
@@ -230,7 +231,7 @@ pub fn decode(
         if batch.header().is_control() {
             decode_control(&batch, &mut contents, &mut has_header, &mut has_footer)?;
         } else if has_header {
-            each_record(&batch, BATCH_UNPACKED_MAX, |_, record| visit(record))?;
+            for_each_record(&batch, BATCH_UNPACKED_MAX, |_, record| visit(record))?;
         }
         if !has_header {
             return Err(corrupt("it does not begin with a header"));

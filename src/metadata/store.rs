@@ -211,7 +211,7 @@ impl Parts {
             let contents = snapshot::decode(snapshot, |_| Ok(()))?;
             snapshot::encode(&others, &contents, made_at(snapshot))?
         };
-        Ok(Self { id: SnapshotId::of(image.provenance), rest, acls })
+        Ok(Self { id: SnapshotId::from_provenance(image.provenance), rest, acls })
     }
 
     /// Reassembles the full snapshot from its ACL records and the remaining bytes.

@@ -380,7 +380,7 @@ impl Ability {
             // A mirror copies topics from another cluster, over a link.
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
             Usage::Link => {
-                let link = mirrors::links(image).into_iter().find(Link::is_of_platforms)?;
+                let link = mirrors::links(image).into_iter().find(Link::needs_platforms_feature)?;
                 Some(format!("the cluster mirror '{}'", link.name))
             }
 
@@ -411,7 +411,7 @@ fn first_resource(
     kind: ResourceType,
     needs: fn(&ConfigMap) -> bool,
 ) -> Option<&str> {
-    image.configs.of_kind(kind).find(|(_, settings)| needs(settings)).map(|(name, _)| &**name)
+    image.configs.resources(kind).find(|(_, settings)| needs(settings)).map(|(name, _)| &**name)
 }
 
 /// A line for each ability that is in use although a registered broker lacks it.

@@ -75,7 +75,7 @@ pub fn entries(image: &Image) -> impl Iterator<Item = (&str, Entry)> {
 }
 
 /// The name and the entry of a topic's table.
-pub fn of_topic(image: &Image, id: TopicId) -> Option<(&str, Entry)> {
+pub fn table_of_topic(image: &Image, id: TopicId) -> Option<(&str, Entry)> {
     // Only the entries that mention the id are worth decoding.
     let id_text = id.to_string();
     texts(image)

@@ -350,7 +350,10 @@ impl TopicsImage {
 
     /// The topics that `other` lacks or may have in another state, in the order of names. If one image follows from the
     /// other, this costs only as much as has changed between them.
-    pub fn unlike<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+    pub fn differing_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
         other.by_name.diff(&self.by_name).filter_map(|item| match item {
             DiffItem::Add(_, revision) | DiffItem::Update { new: (_, revision), .. } => {
                 self.by_id.get(&revision.id)
@@ -359,20 +362,20 @@ impl TopicsImage {
         })
     }
 
-    /// The topics of this image that `later` lacks. It costs as much as [`Self::unlike`].
+    /// The topics of this image that `later` lacks. It costs as much as [`Self::differing_from`].
     pub fn gone_in<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        self.unlike(later).filter(|topic| later.by_id(topic.id).is_none())
+        self.differing_from(later).filter(|topic| later.by_id(topic.id).is_none())
     }
 
     /// Whether both images have the same partitions on the same brokers, whoever leads them or is in sync. It costs as
-    /// much as [`Self::unlike`].
+    /// much as [`Self::differing_from`].
     pub fn has_layout_of(&self, other: &Self) -> bool {
         fn layout(topic: &TopicImage) -> impl Iterator<Item = &[NodeId]> {
             topic.partitions.iter().map(|(_, partition)| &*partition.replicas)
         }
 
         self.len() == other.len()
-            && self.unlike(other).all(|topic| {
+            && self.differing_from(other).all(|topic| {
                 other.by_name(&topic.name).is_some_and(|counterpart| {
                     counterpart.id == topic.id && layout(counterpart).eq(layout(topic))
                 })
@@ -445,12 +448,14 @@ mod tests {
             topics.get_mut(id).and_then(|it| it.partitions.get_mut(0)).expect("it exists")
         }
         first(&mut now, id(7)).leader = 3;
-        assert!(now.unlike(&before).map(|it| it.id).eq([id(7)]) && now.has_layout_of(&before));
+        assert!(
+            now.differing_from(&before).map(|it| it.id).eq([id(7)]) && now.has_layout_of(&before)
+        );
         first(&mut now, id(7)).replicas.push(3);
         assert!(!now.has_layout_of(&before));
         now.insert(TopicImage::new("t9", id(201)));
         now.remove(id(8));
-        assert!(now.unlike(&before).map(|it| it.id).eq([id(7), id(201)]));
+        assert!(now.differing_from(&before).map(|it| it.id).eq([id(7), id(201)]));
         assert!(before.gone_in(&now).map(|it| it.id).eq([id(8), id(9)]));
     }
 
@@ -465,8 +470,8 @@ mod tests {
             changed.get_mut(id(n));
             without.remove(id(n));
             for other in [changed, without] {
-                assert!(before.unlike(&other).map(|it| it.id).eq([id(n)]), "topic {n}");
-                assert!(other.unlike(&before).all(|it| it.id == id(n)), "topic {n}");
+                assert!(before.differing_from(&other).map(|it| it.id).eq([id(n)]), "topic {n}");
+                assert!(other.differing_from(&before).all(|it| it.id == id(n)), "topic {n}");
             }
         }
     }

@@ -19,7 +19,7 @@ use vltava_config::{DISKLESS_ENABLE, is_true};
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::json::decode;
 use vltava_protocol::types::{TopicId, is_internal_topic};
-use vltava_protocol::undo::{Act, Change, Limits, Obstacle, Source, Topic};
+use vltava_protocol::undo::{Change, DestructiveChange, Limits, Obstacle, Source, Topic};
 
 /// The key of a deleted topic.
 pub fn topic_key(id: TopicId) -> String {
@@ -33,7 +33,10 @@ pub fn source_key(id: TopicId) -> String {
 
 /// The acts of one kind, such as `limits`, with their keys. An empty `kind` stands for all kinds.
 /// Acts that cannot be decoded are left out: see [`crate::unreadable`].
-pub fn acts<'a>(image: &'a Image, kind: &str) -> impl Iterator<Item = (&'a String, Act)> + use<'a> {
+pub fn acts<'a>(
+    image: &'a Image,
+    kind: &str,
+) -> impl Iterator<Item = (&'a String, DestructiveChange)> + use<'a> {
     let prefix = format!("{UNDO}{kind}");
     image
         .configs
@@ -44,12 +47,12 @@ pub fn acts<'a>(image: &'a Image, kind: &str) -> impl Iterator<Item = (&'a Strin
 }
 
 /// The act with this key.
-pub fn act(image: &Image, key: &str) -> Option<Act> {
+pub fn act(image: &Image, key: &str) -> Option<DestructiveChange> {
     decode(image.configs.copies().get(key)?).ok()
 }
 
 /// The deleted topic with this id, and the act that has deleted it.
-pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, Act)> {
+pub fn deleted(image: &Image, id: TopicId) -> Option<(Topic, DestructiveChange)> {
     let act = act(image, &topic_key(id))?;
     let Change::Topic(topic) = &act.change else { return None };
     Some((topic.clone(), act))
@@ -69,7 +72,7 @@ pub fn may_return(image: &Image, id: TopicId) -> bool {
 pub(crate) fn deleted_with<'a>(
     image: &'a Image,
     setting: &'a str,
-) -> impl Iterator<Item = (Topic, Act)> {
+) -> impl Iterator<Item = (Topic, DestructiveChange)> {
     // Search the text first, so that most acts need not be decoded.
     image
         .configs

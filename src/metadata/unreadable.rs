@@ -8,14 +8,14 @@ use vltava_protocol::mirrors::state::Mirror;
 use vltava_protocol::mirrors::switch::Switch;
 use vltava_protocol::tables::Entry;
 use vltava_protocol::types::Millis;
-use vltava_protocol::undo::{Act, Dated};
+use vltava_protocol::undo::{Dated, DestructiveChange};
 
 /// Whether the metadata has this entry, and it cannot be read. Each commit writes the entry of its table anew, so there
 /// an unknown field counts too.
 pub fn is_unreadable(image: &Image, key: &str) -> bool {
     let Some(text) = image.configs.copies().get(key) else { return false };
     if key.starts_with(UNDO) {
-        decode::<Act>(text).is_err()
+        decode::<DestructiveChange>(text).is_err()
     } else if key.starts_with(TABLE) {
         decode_all::<Entry>(text).is_err()
     } else if key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:")) {

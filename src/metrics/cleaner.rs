@@ -40,7 +40,7 @@ pub struct CleanerMetrics(Mutex<State>);
 
 impl CleanerMetrics {
     /// Records a scan of all logs: the highest dirty ratio, and the longest delay of an overdue compaction.
-    pub fn looked(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
+    pub fn scanned(&self, now: Millis, max_dirty_ratio: f64, max_delay_ms: Millis) {
         let mut state = self.0.lock();
         state.last_scan = Some(now);
         state.max_dirty_ratio = max_dirty_ratio;
@@ -155,11 +155,11 @@ impl State {
         let counts = self
             .uncleanable
             .iter()
-            .map(|(dir, count, _)| Sample::of("logDirectory", dir, *count as f64));
+            .map(|(dir, count, _)| Sample::labelled("logDirectory", dir, *count as f64));
         let bytes = self
             .uncleanable
             .iter()
-            .map(|(dir, _, bytes)| Sample::of("logDirectory", dir, *bytes as f64));
+            .map(|(dir, _, bytes)| Sample::labelled("logDirectory", dir, *bytes as f64));
         [
             Family::gauges(
                 "kafka_log_logcleanermanager_uncleanable_partitions_count",

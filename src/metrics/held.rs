@@ -24,7 +24,7 @@ impl Held {
         let mut by_cause = self.0.lock();
         let longest = by_cause.iter_mut().map(|(cause, times)| {
             let max_seconds = times.average_and_max(now).map_or(0.0, |(_, max_us)| max_us / 1e6);
-            Sample::of("request", *cause, max_seconds)
+            Sample::labelled("request", *cause, max_seconds)
         });
         Family::gauges(
             "vltava_serving_thread_held_max_seconds",

@@ -52,7 +52,7 @@ pub use meter::{Meter, Rate};
 pub use partitions::PartitionCounts;
 pub use quorum::{Leading, QuorumMetrics};
 pub use replication::{FetcherCounts, Lag, ReplicationMetrics};
-pub use requests::{ApiSlot, RequestMetrics, Took};
+pub use requests::{ApiSlot, RequestMetrics, RequestTimings};
 pub use shards::{Counted, ShardMetrics, ShardState};
 pub use share_state::ShareStateMetrics;
 pub use software::SoftwareMetrics;
@@ -78,7 +78,7 @@ impl Sample {
     }
 
     /// A value with one label.
-    pub fn of(label: &'static str, text: impl ToString, value: f64) -> Self {
+    pub fn labelled(label: &'static str, text: impl ToString, value: f64) -> Self {
         Self { labels: vec![(label, text.to_string())], value }
     }
 }
@@ -155,8 +155,9 @@ impl Page {
             }
         }
 
-        let samples =
-            left_out.into_iter().map(|(name, count)| Sample::of("metric", name, count as f64));
+        let samples = left_out
+            .into_iter()
+            .map(|(name, count)| Sample::labelled("metric", name, count as f64));
         let help = "The series of each metric that metrics.series.max leaves out.";
         self.families.push(Family::gauges("vltava_metrics_left_out_series", help, samples));
     }
@@ -330,7 +331,7 @@ mod tests {
     async fn a_metric_with_too_many_series_is_left_out_and_named() {
         let metrics = Metrics::new();
         metrics.series_max.get_or_init(|| 5);
-        (0..6).for_each(|n| metrics.topics.of(&format!("t{n}")).records_in(100, 3));
+        (0..6).for_each(|n| metrics.topics.counts(&format!("t{n}")).records_in(100, 3));
         let text = metrics.render(0).await;
         assert!(
             !text.contains("topic=\"t0\"") && text.contains("vltava_fetch_partition_reads_total")
@@ -346,7 +347,7 @@ mod tests {
     #[tokio::test]
     async fn series_have_the_names_of_the_dashboards() {
         let metrics = Metrics::new();
-        metrics.topics.of("t").records_in(100, 3);
+        metrics.topics.counts("t").records_in(100, 3);
         metrics.on_scrape(|| {
             vec![Family::gauge(
                 "kafka_server_replicamanager_partitioncount",

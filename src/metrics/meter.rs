@@ -17,7 +17,7 @@ pub struct Rate(Mutex<Option<[(Millis, u64); 2]>>);
 
 impl Rate {
     /// The growth per second since the older of two scrapes, given the current `value`; 0 at the first scrape.
-    pub fn of(&self, value: u64, now: Millis) -> f64 {
+    pub fn per_second(&self, value: u64, now: Millis) -> f64 {
         let mut scrapes = self.0.lock();
         let scrapes = scrapes.get_or_insert([(now, value); 2]);
         let (since, before) = scrapes[0];
@@ -57,7 +57,7 @@ impl Meter {
 
     /// Events per second since the older of two scrapes; 0 at the first.
     pub(crate) fn rate(&self, now: Millis) -> f64 {
-        self.rate.of(self.count(), now)
+        self.rate.per_second(self.count(), now)
     }
 
     /// The count and the rate under `name`, as Kafka's sensors have them.

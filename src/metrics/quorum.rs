@@ -72,7 +72,7 @@ impl QuorumMetrics {
     }
 
     /// Records the start of an election in which this node is a candidate.
-    pub fn stands(&self, now: Millis) {
+    pub fn election_started(&self, now: Millis) {
         *self.election_since.lock() = Some(now);
     }
 
@@ -164,8 +164,8 @@ mod tests {
         let metrics = QuorumMetrics::default();
         metrics.elected(5);
         assert_eq!(metrics.election_ms(5), None, "this node did not stand");
-        metrics.stands(10);
-        metrics.stands(100);
+        metrics.election_started(10);
+        metrics.election_started(100);
         metrics.elected(130);
         metrics.elected(900);
         assert_eq!(metrics.election_ms(1_000), Some((30.0, 30.0)));

@@ -77,7 +77,7 @@ pub struct ReplicationMetrics {
 
 impl ReplicationMetrics {
     /// The counts of a fetcher.
-    pub fn of(&self, leader: NodeId, number: usize) -> Arc<FetcherCounts> {
+    pub fn fetcher(&self, leader: NodeId, number: usize) -> Arc<FetcherCounts> {
         self.fetchers.write().entry((leader, number)).or_default().clone()
     }
 
@@ -231,7 +231,7 @@ fn per_fetcher(
     count: fn(&FetcherCounts) -> u64,
 ) -> Family {
     let samples = fetchers.iter().map(|(&(leader, number), fetcher)| {
-        Sample::of("clientId", client_id(leader, number), count(fetcher) as f64)
+        Sample::labelled("clientId", client_id(leader, number), count(fetcher) as f64)
     });
     Family::counters(&format!("kafka_server_fetcherstats_{name}_total"), help, samples)
 }
@@ -252,8 +252,8 @@ mod tests {
             let families = metrics.families(0);
             families.iter().find(|one| one.name.ends_with(name)).unwrap().samples[0].value
         };
-        let one = metrics.of(2, 0);
-        let other = metrics.of(3, 0);
+        let one = metrics.fetcher(2, 0);
+        let other = metrics.fetcher(3, 0);
         one.set_up(true);
         one.appended(100);
         other.appended(10);

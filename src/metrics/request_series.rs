@@ -40,7 +40,7 @@ impl ApiSeries<'_> {
     }
 
     fn sample(&self, value: f64) -> Sample {
-        Sample::of("request", self.name, value)
+        Sample::labelled("request", self.name, value)
     }
 
     /// The number of requests in each version that has been used, or is always shown.
@@ -170,7 +170,7 @@ impl RequestMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::{ApiSlot, Took};
+    use crate::requests::{ApiSlot, RequestTimings};
 
     fn value(metrics: &RequestMetrics, now: Millis, name: &str, labels: [&str; 2]) -> Option<f64> {
         let families = metrics.families(now);
@@ -188,7 +188,8 @@ mod tests {
         let produce = ApiSlot::new(0, "Produce", false);
         let value = |now, name: &str, labels| value(&metrics, now, name, labels);
         metrics.request(produce, 11);
-        let took = Took { queued_us: 1_000, handled_us: 2_000, waited_from_us: Some(500) };
+        let took =
+            RequestTimings { queued_us: 1_000, handled_us: 2_000, waited_from_us: Some(500) };
         metrics.answered(produce, took);
         assert_eq!(value(0, "requests_total", ["Produce", "11"]), Some(1.0));
         let sums = ["totaltimems", "requestqueuetimems", "localtimems", "remotetimems"]
@@ -199,7 +200,8 @@ mod tests {
         assert_eq!(value(0, "responsesendtimems_sum", ["Produce", ""]), Some(8.0));
         // Requests older than the window do not count towards the quantiles.
         (1..4).for_each(|round| drop(metrics.families(round * WINDOW_MS)));
-        metrics.answered(produce, Took { handled_us: 90_000, ..Took::default() });
+        metrics
+            .answered(produce, RequestTimings { handled_us: 90_000, ..RequestTimings::default() });
         let lately = value(4 * WINDOW_MS, "_totaltimems", ["Produce", "0.5"]);
         assert!(lately.is_some_and(|ms| (80.0..100.0).contains(&ms)), "{lately:?}");
         assert_eq!(value(0, "_responsesendtimems", ["Produce", "0.99"]), Some(0.0));
@@ -215,7 +217,8 @@ mod tests {
         for by_follower in [false, true] {
             let slot = ApiSlot::new(1, "Fetch", by_follower);
             metrics.request(slot, 17);
-            metrics.answered(slot, Took { handled_us: 1_000, ..Took::default() });
+            metrics
+                .answered(slot, RequestTimings { handled_us: 1_000, ..RequestTimings::default() });
         }
         metrics.request(ApiSlot::new(59, "FetchSnapshot", false), 1);
         for (name, count) in [("FetchConsumer", 1.0), ("FetchFollower", 1.0), ("Fetch", 2.0)] {
@@ -228,7 +231,7 @@ mod tests {
     fn errors_have_their_names() {
         let metrics = RequestMetrics::default();
         let slot = ApiSlot::new(0, "Produce", false);
-        (0..3).for_each(|_| metrics.answered(slot, Took::default()));
+        (0..3).for_each(|_| metrics.answered(slot, RequestTimings::default()));
         metrics.failed(slot, &[(6, 2), (-1, 1)]);
         let value = |error| value(&metrics, 0, "errors_total", ["Produce", error]);
         assert_eq!(value("NONE"), Some(2.0));

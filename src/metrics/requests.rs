@@ -49,7 +49,7 @@ impl ApiSlot {
 
 /// How long a request took until its response was ready, in µs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Took {
+pub struct RequestTimings {
     /// The time in the queue before handling started.
     pub queued_us: u64,
     /// The time from the start of a request's handling until its response is ready, in µs.
@@ -206,9 +206,9 @@ impl RequestMetrics {
     }
 
     /// Records the timings of a request whose response is ready.
-    pub fn answered(&self, slot: ApiSlot, took: Took) {
+    pub fn answered(&self, slot: ApiSlot, took: RequestTimings) {
         let api = self.api_counts(slot);
-        let Took { queued_us, handled_us, waited_from_us } = took;
+        let RequestTimings { queued_us, handled_us, waited_from_us } = took;
         if queued_us == 0 && waited_from_us.is_none() {
             return api.at_once.record(handled_us);
         }

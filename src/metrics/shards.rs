@@ -137,10 +137,9 @@ impl ShardMetrics {
     pub fn families(&self, group: &str, now: Millis) -> Vec<Family> {
         let name = |what: &str| format!("kafka_server_{group}_{what}");
         let (average, max) = self.recent_load_times(now);
-        let by_state = STATES
-            .into_iter()
-            .zip(&self.by_state)
-            .map(|(state, count)| Sample::of("state", state, count.load(Ordering::Relaxed) as f64));
+        let by_state = STATES.into_iter().zip(&self.by_state).map(|(state, count)| {
+            Sample::labelled("state", state, count.load(Ordering::Relaxed) as f64)
+        });
 
         let mut families = vec![
             Family::gauges(

@@ -35,7 +35,7 @@ impl Table {
     }
 
     /// A table of counters without rows.
-    pub fn of_counters(columns: &'static [Column]) -> Self {
+    pub fn for_counters(columns: &'static [Column]) -> Self {
         Self { is_counter: true, ..Self::new(columns) }
     }
 

@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_count_and_its_twin_differ_for_parsers_that_add_total_to_counters() {
         let mut table =
-            Table::of_counters(&[("kafka_server_brokertopicmetrics_some_total", "Some.")]);
+            Table::for_counters(&[("kafka_server_brokertopicmetrics_some_total", "Some.")]);
         table.add(&[], [Some(7.0)]);
         let families = vec![Family::counter("kafka_log_syncs_count", "Syncs.", 3.0)];
         let text = Page { families, tables: vec![table] }.to_text();

@@ -111,7 +111,7 @@ impl TieringMetrics {
 
     /// The tiered storage series. `readers` and `tasks` are the limits of concurrent reads and background tasks.
     pub fn page(&self, now: Millis, readers: i32, tasks: i32) -> Page {
-        let mut table = Table::of_counters(COLUMNS);
+        let mut table = Table::for_counters(COLUMNS);
         let (sums, by_topic) = &*self.counts.lock();
         let cells = |counts: &Counts| counts.map(|count| Some(count as f64));
         table.add(&[], cells(sums));

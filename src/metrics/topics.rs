@@ -127,7 +127,7 @@ pub struct TopicMetrics {
 
 impl TopicMetrics {
     /// The counters of a topic.
-    pub fn of(&self, topic: &str) -> Arc<TopicCounts> {
+    pub fn counts(&self, topic: &str) -> Arc<TopicCounts> {
         if let Some(counts) = self.by_topic.read().get(topic) {
             return counts.clone();
         }
@@ -188,7 +188,7 @@ impl TopicMetrics {
             }
         }
 
-        let mut table = Table::of_counters(COLUMNS);
+        let mut table = Table::for_counters(COLUMNS);
         table.add(&[], cells(sums));
         for (topic, values) in rows {
             table.add(&[("topic", topic)], cells(values));
@@ -217,9 +217,9 @@ mod tests {
     #[test]
     fn sums_never_shrink() {
         let metrics = TopicMetrics::default();
-        metrics.of("a").records_in(10, 2);
-        metrics.of("b").records_in(1, 1);
-        metrics.of("b").records_refused(5, true);
+        metrics.counts("a").records_in(10, 2);
+        metrics.counts("b").records_in(1, 1);
+        metrics.counts("b").records_refused(5, true);
         let column = |at| {
             let page = metrics.page();
             let values: Vec<_> = page.tables[0].rows(at, 0).map(|(.., value)| value).collect();
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn faults_count_only_in_the_total() {
         let metrics = TopicMetrics::default();
-        metrics.of("a");
+        metrics.counts("a");
         for fault in [Fault::NoKey(3), Fault::Crc, Fault::OffsetOrSequence, Fault::Crc] {
             metrics.refused(fault);
         }

@@ -75,7 +75,7 @@ impl TransactionMetrics {
             .into_iter()
             .map(|quantile| {
                 let value = histogram::quantile_ms(&recent, quantile.parse().unwrap_or(0.5));
-                Sample::of("quantile", quantile, value)
+                Sample::labelled("quantile", quantile, value)
             })
             .collect()
     }

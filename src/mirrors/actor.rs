@@ -53,7 +53,7 @@ fn update_link_tasks(
         if !is_unchanged {
             handles.iter().for_each(AbortHandle::abort);
             // Close the idle connections that the source has opened for the old link.
-            Mirrors::of(context).offers.lock().remove(&link.name);
+            Mirrors::from_context(context).offers.lock().remove(&link.name);
         }
         is_unchanged
     });
@@ -75,7 +75,7 @@ fn update_link_tasks(
     }
 
     // Forget the progress of partitions that this broker does not mirror any more.
-    Mirrors::of(context).progress.lock().retain(|id, _| {
+    Mirrors::from_context(context).progress.lock().retain(|id, _| {
         let replica = context.partitions.get(id).filter(|replica| replica.leads());
         replica.is_some_and(|replica| replica.settings().is_mirrored)
     });

@@ -85,7 +85,7 @@ pub(super) fn check_uploads(
     tail: Offset,
 ) -> Result<(), Halt> {
     let Some(tier) = context.partitions.tier() else { return Ok(()) };
-    let copies = tier.copies(&led.replica.id);
+    let copies = tier.segments(&led.replica.id);
     // `is_planted` switches on a deliberate bug, which the simulator must find.
     if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") {
         return Ok(());

@@ -79,7 +79,7 @@ pub(super) fn led_partitions(
         {
             let Some(replica) = context.partitions.get(&id) else { continue };
             // The progress lives in memory, and is shared by all who work on the partition.
-            let mut all_progress = Mirrors::of(context).progress.lock();
+            let mut all_progress = Mirrors::from_context(context).progress.lock();
             let stored = Arc::new(mirrors::stored(image, id.topic_id, id.partition));
             let progress = all_progress.entry(id).or_insert_with(|| new_progress(context)).clone();
             partitions.push(LedPartition {

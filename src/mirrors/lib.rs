@@ -148,7 +148,7 @@ impl Mirrors {
     }
 
     /// The mirrors of the broker that `context` belongs to.
-    pub fn of(context: &Context) -> &Self {
+    pub fn from_context(context: &Context) -> &Self {
         let service: &dyn Any = &*context.mirrors;
         service.downcast_ref().expect("a node has no other mirror service")
     }
@@ -218,7 +218,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
         if let Some(replica) = context.partitions.get(&id).filter(|replica| replica.leads()) {
             status.leader = Some(context.node_id);
             status.end = replica.open_view().map(|view| view.high_watermark());
-            let progress = Mirrors::of(context).progress.lock().get(&id).cloned();
+            let progress = Mirrors::from_context(context).progress.lock().get(&id).cloned();
             if let Some(progress) = progress
                 && mirror.phase != Phase::Stopped
             {

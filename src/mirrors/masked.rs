@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::fetching::Shared;
 use crate::leading::{Halt, LedPartition};
-use vltava_client::internal_topic::each_record;
+use vltava_client::internal_topic::for_each_record;
 use vltava_metadata::masks;
 use vltava_protocol::extensions::header::is_masked;
 use vltava_protocol::mirrors::link::ACCEPT_MASKED;
@@ -44,7 +44,7 @@ pub(super) async fn check(
 
     let records = records.clone();
     let searching = spawn_blocking(move || {
-        each_record(&records, &mut next, UNPACKED_MAX, |record| {
+        for_each_record(&records, &mut next, UNPACKED_MAX, |record| {
             if is_masked(record) {
                 ControlFlow::Break(record.offset)
             } else {

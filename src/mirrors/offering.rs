@@ -78,7 +78,9 @@ pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), Api
     }
 
     // Mark the session, so that its connection is handed to the link's pool of idle ones.
-    call.session.offer.get_or_init(|| Box::new((Mirrors::of(context).offers(name), address)));
+    call.session
+        .offer
+        .get_or_init(|| Box::new((Mirrors::from_context(context).offers(name), address)));
     Ok(())
 }
 

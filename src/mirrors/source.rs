@@ -40,7 +40,7 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         // limits.
         vltava_config::JAAS_FILE | sasl::LISTENER => None,
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
-        sasl::ALLOWED_URLS => config.of_listener("", None, key),
+        sasl::ALLOWED_URLS => config.listener_setting("", None, key),
         _ => link.get(key).map(str::to_owned),
     };
 
@@ -92,7 +92,7 @@ pub(super) async fn settings(
     context: &Context,
     link: &Link,
 ) -> Result<vltava_client::Settings, String> {
-    let mirrors = Mirrors::of(context);
+    let mirrors = Mirrors::from_context(context);
     let owned = link.clone();
     let config = context.config.load_full();
     let aws = mirrors.aws.clone();

@@ -14,7 +14,7 @@ use vltava_client::Connection;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{Millis, Offset};
-use vltava_replicas::tombstones::{end_of_gaps, outlasts};
+use vltava_replicas::tombstones::{end_of_gaps, may_have_missed_tombstones};
 use vltava_requests::api::context::Context;
 
 /// The least time between two reports of [`CaughtUp`]. Each raises the partition's leader epoch.
@@ -151,7 +151,7 @@ impl Guard {
             };
 
         let behind_ms = now.saturating_sub(led.progress.lock().caught_up.at.unwrap_or(0));
-        if !outlasts(behind_ms, theirs.tombstones_ms, self.is_first_copy)
+        if !may_have_missed_tombstones(behind_ms, theirs.tombstones_ms, self.is_first_copy)
             || !(ours.compacts || theirs.compacts)
         {
             return Ok(());

@@ -93,7 +93,7 @@ impl std::fmt::Display for Object<'_> {
 impl Api {
     /// Creates a client for the API server that the environment `variables` name, with the pod's
     /// service account. Sends no request.
-    pub fn of_pod(variables: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn for_pod(variables: &BTreeMap<String, String>) -> Result<Self, String> {
         let variable = |name: &str| {
             variables
                 .get(name)
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn there_is_no_address_without_a_variable() {
-        let error = Api::of_pod(&BTreeMap::new()).err().expect("this is no pod");
+        let error = Api::for_pod(&BTreeMap::new()).err().expect("this is no pod");
         assert!(error.contains("KUBERNETES_SERVICE_HOST"), "{error}");
     }
 
@@ -276,7 +276,7 @@ mod tests {
     fn no_token_goes_over_plain_http() {
         let variables =
             [("KUBERNETES_MASTER", "http://127.0.0.1:1"), ("KUBERNETES_AUTH_TOKEN", "t")];
-        let api = Api::of_pod(&variables.map(|(name, value)| (name.into(), value.into())).into());
+        let api = Api::for_pod(&variables.map(|(name, value)| (name.into(), value.into())).into());
         assert_eq!(api.expect("an address").authorization(), Ok(None));
     }
 

@@ -21,7 +21,7 @@ use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::supervision::{AddChild, DeathWatch, RemoveChild, Supervisor};
 use vltava_security::listener::ListenerSecurity;
-use vltava_security::outbound::Rehearsal;
+use vltava_security::outbound::ControllerTlsCheck;
 
 /// How often certificate files are checked for changes.
 const RELOAD_EVERY: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(super) struct Listeners {
     /// The dynamic security settings that are in force.
     protection: BTreeMap<String, String>,
     /// Tries new credentials for connections to other nodes before they are used.
-    rehearsal: Arc<Rehearsal>,
+    rehearsal: Arc<ControllerTlsCheck>,
     watch: DeathWatch,
 }
 
@@ -109,7 +109,11 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
 ///
 /// The connections to other nodes are updated together with the listeners for nodes: otherwise this node would present
 /// a certificate or a password that it refuses itself.
-async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal: Arc<Rehearsal>) {
+async fn reload_security(
+    parts: &Arc<NodeParts>,
+    config: &Arc<Config>,
+    rehearsal: Arc<ControllerTlsCheck>,
+) {
     let mut node_listener_refused = false;
     // The settings that were refused are listed for the operator, anew at each reload.
     let refusals = &parts.features.listeners.refusals;
@@ -172,7 +176,7 @@ async fn reload_security(parts: &Arc<NodeParts>, config: &Arc<Config>, rehearsal
 
 /// Reads the certificates again whose files have changed. Open connections go on, and new ones get
 /// the new certificate.
-async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<Rehearsal>) {
+async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<ControllerTlsCheck>) {
     let reloaded = spawn_blocking(move || {
         let listeners: Vec<_> = parts
             .bound

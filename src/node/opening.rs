@@ -49,7 +49,7 @@ pub(super) fn directories(
     // Checked before `name_dirs` writes anything, and read again afterwards, when all directories
     // have ids.
     check_identity(config, &logs)?;
-    logs.name_dirs()?;
+    logs.assign_directory_ids()?;
     let logs = logs.with_journals(config.log_journal_bytes().unsigned_abs().into());
     let (cluster_id, directory_ids) = check_identity(config, &logs)?;
     Ok((logs, cluster_id, directory_ids))
@@ -70,7 +70,7 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
 
     let keys = KeyFile::open(path)
         .map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
-    let keys = MasterKeys::of(Arc::new(keys));
+    let keys = MasterKeys::new(Arc::new(keys));
     let wrapped = keys.wrapped();
     if config.is_broker() && !wrapped.is_empty() {
         wait_for(wiring::master_keys::ask(config, &keys, &wrapped));

@@ -13,7 +13,7 @@ use vltava_network::vault::wait_for;
 use vltava_objects::archive::Dependencies;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
-use vltava_security::listener::{ListenerSecurity, directory_of};
+use vltava_security::listener::{ListenerSecurity, ldap_directory};
 
 /// The errors and warnings that a start would produce.
 pub struct Rehearsal {
@@ -96,7 +96,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
 
     // LDAP settings that cannot be read are reported by the check of the listeners.
     let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
-    let directory = if has_directory && let Ok(directory) = directory_of(config) {
+    let directory = if has_directory && let Ok(directory) = ldap_directory(config) {
         wait_for(directory.try_search()).err()
     } else {
         None

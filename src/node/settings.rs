@@ -54,7 +54,7 @@ impl Loaded {
     /// may name.
     pub(crate) fn load(config: &Config, dependencies: archive::Dependencies) -> Self {
         let clock = dependencies.clock.clone();
-        let remote_metadata = tiering::is_on(config).then(|| MetadataSettings::of(config));
+        let remote_metadata = tiering::is_on(config).then(|| MetadataSettings::from_config(config));
         let listeners = config.listeners().iter();
         Self {
             keys: opening::master_keys(config),
@@ -66,7 +66,7 @@ impl Loaded {
                 .map(|listener| ListenerSecurity::load(config, &listener.name))
                 .collect(),
             balancers: proxy::balancers(config).map_err(Error::Config),
-            policy: Policy::of(config, &clock).map_err(Error::Config),
+            policy: Policy::from_config(config, &clock).map_err(Error::Config),
             http: Http {
                 agent: strimzi::protect_agent(config),
                 console: Console::protect(config),

@@ -118,7 +118,7 @@ fn peers(parts: &NodeParts) -> BTreeMap<NodeId, Peer> {
     let listener = config.controller_listener_name();
     let voting = voters.iter().filter(|voter| voter.key.id != node_id).filter_map(|voter| {
         let id = voter.key.id;
-        let endpoint = voter.at(&listener)?;
+        let endpoint = voter.endpoint_for(&listener)?;
         let address = host_port(&endpoint.host, endpoint.port);
         let is_alive = image.cluster.is_alive(id);
         Some((id, Peer { address, is_voter: true, is_alive }))

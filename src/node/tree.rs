@@ -258,7 +258,7 @@ fn listeners(shape: &Shape<'_>) -> Vec<Entry> {
 pub(super) fn build(parts: &Arc<NodeParts>) -> Supervisor {
     crate::directories::watch(parts);
     let root = Supervisor::new(ROOT, ROOT_INTENSITY, parts.clock.clone());
-    with_children(root.noted_in(parts.status.clone()), children, parts)
+    with_children(root.with_status_tree(parts.status.clone()), children, parts)
 }
 
 /// Builds the children that `children` describes, and adds them to `supervisor`.

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use vltava_client::{ClientError, Cluster};
-use vltava_operations::health::{Level, Seen, examine};
+use vltava_operations::health::{ClusterState, Level, examine};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::cluster::CLUSTER_STATUS as TOOL;
 use vltava_tools::{complain, say, tool};
@@ -83,7 +83,7 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
 }
 
 /// The mirrored topics that have failed or lag. They do not affect the exit code: the cause is often the other cluster.
-async fn mirror_problems(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
+async fn mirror_problems(cluster: &mut Cluster, seen: &ClusterState) -> Vec<String> {
     // Without an active controller, or the permission to ask for it, these requests would only wait or fail.
     if seen.quorum.is_none() {
         return Vec::new();

@@ -11,7 +11,7 @@ use super::command::{self, FAILED, Failure, counted};
 use super::rebalance::NO_TAKER;
 use super::units;
 use vltava_client::Cluster;
-use vltava_operations::health::Seen;
+use vltava_operations::health::ClusterState;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
@@ -179,7 +179,7 @@ async fn await_new_leaders(cluster: &mut Cluster, id: NodeId, undo: bool) -> Res
 /// `stuck` is the number of replicas that cannot leave. Only a dry run has a `preview`, and its
 /// `layout` is the one that a real run would produce.
 fn conclude(
-    seen: &Seen,
+    seen: &ClusterState,
     mut layout: Layout,
     id: NodeId,
     parsed: &Parsed,

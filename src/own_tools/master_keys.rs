@@ -61,7 +61,8 @@ async fn new(name: &str, parsed: &Parsed) -> Result<i32, Failure> {
 
 /// Has Vault wrap `key`, and checks that it unwraps to the same key.
 async fn wrap(settings: &Settings, key: &[u8]) -> Result<String, String> {
-    let text = Vault::of(settings)?.wrap_key(key).await.map_err(|failure| failure.to_string())?;
+    let text =
+        Vault::shared(settings)?.wrap_key(key).await.map_err(|failure| failure.to_string())?;
     match unwrap_keys(settings, std::slice::from_ref(&text)).await.pop() {
         Some(Ok(unwrapped)) if unwrapped == key => Ok(text),
         Some(Err(failure)) => Err(format!("the wrapped key cannot be checked: {failure}")),
@@ -107,7 +108,7 @@ fn create_private_file(path: &str, text: &str) -> std::io::Result<()> {
 /// Prints the state of each key in the file. Fails if Vault does not unwrap one of them.
 fn check(path: &str, parsed: &Parsed) -> Result<i32, Failure> {
     let file = open(path, || settings(parsed)).map_err(Failure::new)?;
-    let wrapped = MasterKeys::of(file.clone()).wrapped();
+    let wrapped = MasterKeys::new(file.clone()).wrapped();
 
     for name in file.all_keys().keys() {
         let state = match wrapped.iter().find(|key| key.name == *name) {

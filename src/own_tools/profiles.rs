@@ -261,7 +261,7 @@ async fn test(name: &str) -> Result<(), Failure> {
     }
 
     if registry::is_named(&profile.properties) {
-        let catalog = registry::catalog(&profile.of_registry())?;
+        let catalog = registry::catalog(&profile.registry_properties())?;
         let asked = catalog.source.call("GET", "/subjects", None).await;
         asked.map_err(|why| Failure::new(format!("the schema registry: {why}")))?;
         say("The schema registry answers.\n");

@@ -120,8 +120,8 @@ fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result
     }
 
     let factor_of = |name: &str| topics.iter().any(|topic| topic == name).then_some(factor);
-    let targets =
-        factors::raised(layout, layout.brokers.keys().copied(), factor_of).map_err(Failure::new)?;
+    let targets = factors::raise_factors(layout, layout.brokers.keys().copied(), factor_of)
+        .map_err(Failure::new)?;
     Ok(Plan { targets, stuck: Default::default() })
 }
 
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn plans_are_explained() {
-        let mut layout = Layout::of(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
+        let mut layout = Layout::for_tests(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
         let goal = Goal { onto: [3].into(), ..Goal::default() };
         assert!(check(&layout, &goal).is_ok());
         let said = text(&layout, &vltava_planner::plan(&layout, &goal), Some(1_000_000));
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn partitions_that_cannot_leave_a_broker_are_named() {
-        let mut layout = Layout::of(&["", ""], &[&[1, 2]]);
+        let mut layout = Layout::for_tests(&["", ""], &[&[1, 2]]);
         let said = |layout: &Layout| {
             let plan = vltava_planner::plan(layout, &Goal { off: [2].into(), ..Goal::default() });
             text(layout, &plan, None)

@@ -14,7 +14,7 @@ use super::rolling::report::{self, Harm, Outcome};
 use super::rolling::waiting::Watcher;
 use super::rolling::{self, shell};
 use vltava_client::Cluster;
-use vltava_operations::health::{Level, Seen};
+use vltava_operations::health::{ClusterState, Level};
 use vltava_protocol::types::NodeId;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::nodes::ROLL as TOOL;
@@ -65,7 +65,7 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 
 /// For `--dry-run`: prints the order of the nodes, and whether a real roll would begin. Returns the
 /// exit code.
-fn rehearse(parsed: &Parsed, seen: &Seen, left: Vec<Member>, harm: &Harm) -> i32 {
+fn rehearse(parsed: &Parsed, seen: &ClusterState, left: Vec<Member>, harm: &Harm) -> i32 {
     let refusal = |accepts_harm| {
         if let Err(failure) = harm.refuse_unless(accepts_harm) {
             return Some(failure.why);

@@ -149,7 +149,7 @@ async fn plan(
             .map_err(failure)?;
         let mut plans = Vec::new();
         for entry in chosen(&survey.entries(), parsed)? {
-            let plan = Plan::of(cluster, &survey, &entry, &names).await;
+            let plan = Plan::for_entry(cluster, &survey, &entry, &names).await;
             plans.push((entry, plan));
         }
         // Brokers sync the logs of a deleted topic first, which takes a moment.

@@ -16,7 +16,7 @@ struct Candidate {
 /// Each added replica goes to one of `brokers`: in the rack with the fewest replicas of the
 /// partition, the broker with the fewest replicas, among those with room for twice the partition.
 /// The error names a partition that cannot get enough replicas.
-pub fn raised(
+pub fn raise_factors(
     layout: &Layout,
     brokers: impl Iterator<Item = NodeId>,
     factor: impl Fn(&str) -> Option<usize>,

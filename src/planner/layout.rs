@@ -120,7 +120,7 @@ impl Layout {
 impl Layout {
     /// A layout for tests: a broker in each of `racks`, with the ids from 1 on, and a partition of
     /// 1 GB for each list of `replicas`, all in sync.
-    pub fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
+    pub fn for_tests(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
         let mut layout = Self::default();
         for (id, rack) in (1..).zip(racks) {
             let rack = if rack.is_empty() { None } else { Some((*rack).to_owned()) };

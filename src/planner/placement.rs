@@ -136,7 +136,7 @@ impl<'a> Placement<'a> {
     }
 
     /// The number of replicas on a broker.
-    pub fn held(&self, id: NodeId) -> usize {
+    pub fn replica_count(&self, id: NodeId) -> usize {
         self.loads.get(&id).map_or(0, |load| load.held.len())
     }
 
@@ -216,7 +216,7 @@ impl<'a> Placement<'a> {
         others.min_by_key(|to| {
             let in_same_rack =
                 self.racks.count_in_rack(&self.partitions[index].replicas, from, *to);
-            (in_same_rack, self.held(*to), self.bytes(*to), *to)
+            (in_same_rack, self.replica_count(*to), self.bytes(*to), *to)
         })
     }
 
@@ -245,12 +245,14 @@ impl<'a> Placement<'a> {
             .filter(|&(from, to)| {
                 rack_mates(from, to) < rack_mates(from, from) && self.may_move(index, from, to)
             })
-            .min_by_key(|&(from, to)| (self.held(to), Reverse(self.held(from)), to, from))
+            .min_by_key(|&(from, to)| {
+                (self.replica_count(to), Reverse(self.replica_count(from)), to, from)
+            })
     }
 
     /// Moves replicas to the brokers `onto` until these have as many as the others, or an average share.
     pub(super) fn balance_counts(&mut self, onto: &BTreeSet<NodeId>) {
-        let total: usize = self.open.iter().map(|id| self.held(*id)).sum();
+        let total: usize = self.open.iter().map(|id| self.replica_count(*id)).sum();
         let share = total.div_ceil(self.open.len().max(1));
         // A move may make an excluded rack usable again, so repeat until a pass moves nothing.
         let mut is_changed = true;
@@ -275,7 +277,8 @@ impl<'a> Placement<'a> {
         share: usize,
         closed: &mut ClosedRacks,
     ) -> Option<(usize, NodeId, NodeId)> {
-        let mut sources: Vec<_> = self.open.iter().map(|id| (self.held(*id), *id)).collect();
+        let mut sources: Vec<_> =
+            self.open.iter().map(|id| (self.replica_count(*id), *id)).collect();
         sources.sort_by_key(|(count, id)| (Reverse(*count), *id));
         let targets: Vec<_> = sources
             .iter()

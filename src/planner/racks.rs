@@ -144,7 +144,7 @@ mod tests {
 
     /// Brokers 1, 2 and 6 are in site a, 3 to 5 in b, 7 and 8 in c. Broker 9 has no rack, and 10 is not registered.
     fn racks() -> Racks {
-        Racks::new(&Layout::of(&["a", "a", "b", "b", "b", "a", "c", "c", ""], &[]))
+        Racks::new(&Layout::for_tests(&["a", "a", "b", "b", "b", "a", "c", "c", ""], &[]))
     }
 
     fn targets(replicas: &[NodeId], lagging: &[NodeId], from: NodeId) -> Vec<NodeId> {

@@ -71,11 +71,11 @@ mod tests {
 
     #[test]
     fn a_partition_gets_one_new_replica_at_a_time() {
-        let mut layout = Layout::of(&["a", "a", "b", "b", "b", "a"], &[&[1, 2, 3, 4]]);
+        let mut layout = Layout::for_tests(&["a", "a", "b", "b", "b", "a"], &[&[1, 2, 3, 4]]);
         assert_eq!(way(&layout, &[5, 2, 6, 4]), [[6, 2, 3, 4], [5, 2, 6, 4]]);
         assert_eq!(way(&layout, &[2, 1, 3, 4]), [[2, 1, 3, 4]]);
         layout.brokers.retain(|id, _| ![1, 3].contains(id));
         assert_eq!(way(&layout, &[5, 2, 6, 4]), [[5, 2, 6, 4]]);
-        assert_eq!(way(&Layout::of(&[""; 4], &[&[1, 2]]), &[3, 4]), [[3, 4]]);
+        assert_eq!(way(&Layout::for_tests(&[""; 4], &[&[1, 2]]), &[3, 4]), [[3, 4]]);
     }
 }

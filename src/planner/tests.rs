@@ -110,7 +110,7 @@ fn racks_and_sizes_are_respected() {
 #[test]
 fn bytes_are_spread_where_numbers_are_equal() {
     // Each broker has two partitions, and the first has the two large ones.
-    let mut layout = Layout::of(&["", ""], &[&[1], &[1], &[2], &[2]]);
+    let mut layout = Layout::for_tests(&["", ""], &[&[1], &[1], &[2], &[2]]);
     for (size, partition) in [900, 900, 10, 10].into_iter().zip(layout.partitions.values_mut()) {
         partition.bytes = size * MB;
     }
@@ -130,7 +130,7 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
         let mut random = Random::new(seed);
         let before = cluster(&mut random, seed % 2 == 0, true);
         let ids: Vec<NodeId> = before.brokers.keys().copied().collect();
-        let gone = *random.one(&ids);
+        let gone = *random.choose(&ids);
         let mut layout = before.clone();
         if random.below(2) == 0 {
             // The broker to be emptied is already lost.
@@ -160,7 +160,7 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
 #[test]
 fn partitions_without_a_leader_do_not_move() {
     // The lost broker has the only replica of the first partition, and the only complete one of the second.
-    let mut layout = Layout::of(&["", "", ""], &[&[3], &[3, 1], &[3, 1]]);
+    let mut layout = Layout::for_tests(&["", "", ""], &[&[3], &[3, 1], &[3, 1]]);
     layout.brokers.remove(&3);
     let lost = [0, 1].map(|number| TopicPartition::new("t", number));
     for place in &lost {
@@ -197,7 +197,7 @@ fn leaderships_are_spread_along_chains_of_brokers() {
     // Broker 1 can pass leaderships to 2 alone, and 2 to 3.
     let replicas: [&[NodeId]; 10] =
         [&[1, 2], &[1, 2], &[1, 2], &[2, 3], &[2, 3], &[2, 3], &[1], &[1], &[3], &[3]];
-    let layout = Layout::of(&["", "", ""], &replicas);
+    let layout = Layout::for_tests(&["", "", ""], &replicas);
     assert_eq!(layout.preferred().into_values().collect::<Vec<_>>(), [5, 3, 2]);
     let found = plan(&layout, &Goal::default());
     assert_eq!(moved(&layout, &found), 0);
@@ -217,7 +217,7 @@ fn fullest(layout: &Layout, replicas: &[NodeId]) -> usize {
 fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
     for seed in 0..SEEDS {
         let mut random = Random::new(seed);
-        let racks: Vec<_> = (0..8).map(|_| *random.one(&["a", "a", "b", "b", "c"])).collect();
+        let racks: Vec<_> = (0..8).map(|_| *random.choose(&["a", "a", "b", "b", "c"])).collect();
         let mut ids: Vec<NodeId> = (1..=7).collect();
         let placed: Vec<_> = (0..12)
             .map(|number| {
@@ -225,7 +225,8 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
                 ids[..2 + number % 4].to_vec()
             })
             .collect();
-        let before = Layout::of(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let before =
+            Layout::for_tests(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let off = [1, 2].into();
         let onto = [8].into();
         let none = Goal::default;
@@ -243,7 +244,7 @@ fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
 
 #[test]
 fn a_replica_stays_unless_a_broker_can_take_it_safely() {
-    let mut layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 2, 3, 4]]);
+    let mut layout = Layout::for_tests(&["a", "a", "b", "b", "b"], &[&[1, 2, 3, 4]]);
     let leaves = |layout: &Layout, id: NodeId, ignores_racks: bool| {
         plan(layout, &Goal { off: [id].into(), ignores_racks, ..Goal::default() }).stuck.is_empty()
     };
@@ -254,7 +255,7 @@ fn a_replica_stays_unless_a_broker_can_take_it_safely() {
 
 #[test]
 fn three_replicas_in_one_of_two_sites_become_two() {
-    let layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 3, 4, 5]]);
+    let layout = Layout::for_tests(&["a", "a", "b", "b", "b"], &[&[1, 3, 4, 5]]);
     let after = apply(&layout, &plan(&layout, &Goal::default()));
     assert!(after.partitions.values().all(|partition| fullest(&after, &partition.replicas) == 2));
 }

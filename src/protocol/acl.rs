@@ -66,7 +66,7 @@ impl Acl {
     }
 
     /// Whether this ACL is about masked fields. Only such an ACL can reveal them.
-    pub fn is_of_tags(&self) -> bool {
+    pub fn is_about_masked_fields(&self) -> bool {
         self.resource_type == 2 && self.resource_name.starts_with(TAGS)
     }
 

@@ -34,7 +34,7 @@ impl Fill {
     }
 
     /// A bucket for a setting in bytes per second.
-    pub fn of_rate(rate: i64, full_ms: Millis) -> Self {
+    pub fn from_rate(rate: i64, full_ms: Millis) -> Self {
         Self::new(rate.max(1) as f64, full_ms)
     }
 
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn a_rate_is_enforced_and_no_limit_means_no_wait() {
         let mut bucket = Bucket::default();
-        let rate = |rate| Fill::of_rate(rate, 0);
+        let rate = |rate| Fill::from_rate(rate, 0);
         bucket.spend(1e6, rate(i64::MAX), 0);
         assert_eq!(bucket.wait_ms(rate(100), 0), 0);
         bucket.spend(1_000.0, rate(10_000), 5);
@@ -110,17 +110,17 @@ mod tests {
     #[test]
     fn slow_rates_are_kept_too_and_a_raised_one_counts_at_once() {
         let mut bucket = Bucket::default();
-        let slow = Fill::of_rate(1_024, 0);
+        let slow = Fill::from_rate(1_024, 0);
         bucket.spend(f64::from(1 << 20), slow, 0);
         assert_eq!(bucket.wait_ms(slow, 0), 1_024_000);
-        assert_eq!(bucket.wait_ms(Fill::of_rate(1 << 20, 0), 0), 1_000);
+        assert_eq!(bucket.wait_ms(Fill::from_rate(1 << 20, 0), 0), 1_000);
         assert_eq!(bucket.wait_ms(slow, 1_000_000), 24_000);
     }
 
     #[test]
     fn the_rate_holds_in_the_long_run_also_after_the_clock_was_set_back() {
         let mut bucket = Bucket::default();
-        let fill = Fill::of_rate(1_000, 10_000);
+        let fill = Fill::from_rate(1_000, 10_000);
         bucket.spend(1.0, fill, 9_000_000);
         let mut now = 0;
         let mut copied = 0;

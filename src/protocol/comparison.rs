@@ -174,7 +174,7 @@ impl Question {
     }
 
     /// Reads the question from `request`. Returns `None` for an ordinary DescribeLogDirs request.
-    pub fn of(request: &DescribeLogDirsRequest) -> Result<Option<Self>, Unreadable> {
+    pub fn from_request(request: &DescribeLogDirsRequest) -> Result<Option<Self>, Unreadable> {
         request.unknown_tags.get(tag::COMPARISON).map(decode).transpose()
     }
 }
@@ -189,7 +189,7 @@ impl Answer {
 
     /// Reads the answer from `response`. If there is none, the error says why, as the end of a
     /// sentence about the broker.
-    pub fn of(response: &DescribeLogDirsResponse) -> Result<Self, String> {
+    pub fn from_response(response: &DescribeLogDirsResponse) -> Result<Self, String> {
         if let Some(json) = response.unknown_tags.get(tag::COMPARISON) {
             return decode(json).map_err(|why| format!("sends an unreadable answer: {why}"));
         }

@@ -156,18 +156,18 @@ impl Event {
     }
 
     /// Adds a node that it concerns.
-    pub fn of_node(mut self, id: NodeId) -> Self {
+    pub fn with_node(mut self, id: NodeId) -> Self {
         self.brokers.insert(id);
         self
     }
 
     /// Adds the group that it concerns.
-    pub fn of_group(self, group: &str) -> Self {
+    pub fn with_group(self, group: &str) -> Self {
         Self { group: group.to_owned(), ..self }
     }
 
     /// Adds a topic that it concerns as a whole.
-    pub fn of_topic(mut self, topic: &str) -> Self {
+    pub fn with_topic(mut self, topic: &str) -> Self {
         self.topics.entry(topic.to_owned()).or_default();
         self
     }
@@ -219,7 +219,7 @@ impl Event {
     }
 
     /// Adds a partition that it concerns.
-    pub fn of_partition(mut self, topic: &str, partition: PartitionId) -> Self {
+    pub fn with_partition(mut self, topic: &str, partition: PartitionId) -> Self {
         self.add_partition(topic, partition);
         self
     }
@@ -369,7 +369,7 @@ pub struct Exchange {
     /// The sender's run, and the number of events that it has added in it.
     pub version: (u64, u64),
     /// The events that the sender has, or `None` if it only asks for the receiver's version.
-    pub stock: Option<Stock>,
+    pub stock: Option<EventInventory>,
     /// The run of the node for whose `stock` the `events` were chosen.
     pub receiver: u64,
     /// How long ago each node has last reported, in ms.
@@ -381,7 +381,7 @@ pub struct Exchange {
 /// A summary of the events that a node has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Stock {
+pub struct EventInventory {
     /// The number of its last event of each run.
     pub last: BTreeMap<u64, u64>,
     /// For each [`Class`], the time up to which the node has dropped events and accepts no more.

@@ -18,7 +18,7 @@ macro_rules! private {
         /// value encoded again.
         pub fn decode_as_each(json: &[u8]) -> Vec<(&'static str, Result<String, Unreadable>)> {
             let mut results = vec![$(($name, decode::<$type>(json).map(|value| encode(&value)))),*];
-            results.push(("undo-note-sealed", unseal::<undo::Note>(json).map(|note| seal(&note))));
+            results.push(("undo-note-sealed", unseal::<undo::UndoManifest>(json).map(|note| seal(&note))));
             results
         }
     };
@@ -55,10 +55,10 @@ private! {
     "table-statuses": Vec<tables::Status>,
     "table-swap": [Option<tables::Entry>; 2],
     "tenants": Vec<crate::tenants::Tenant>,
-    "undo-act": undo::Act,
+    "undo-act": undo::DestructiveChange,
     "undo-act-time": undo::Dated,
     "undo-holdings": undo::Holdings,
-    "undo-note": undo::Note,
+    "undo-note": undo::UndoManifest,
     "undo-receipt": undo::Position,
     "undo-restoring": undo::Restoring,
     "undo-source": undo::Source,

@@ -94,7 +94,7 @@ impl Inherited {
 
     /// Reads the value from tagged fields. Returns `None` if it is missing, is cut short, or
     /// describes an empty log.
-    pub fn of(tags: &UnknownTags) -> Option<Self> {
+    pub fn from_tags(tags: &UnknownTags) -> Option<Self> {
         let mut body = tags.get(tag::INHERITED)?;
         let leader_epoch = body.try_get_i32().ok()?;
         let end = LogEnd { epoch: body.try_get_i32().ok()?, offset: body.try_get_i64().ok()? };

@@ -133,7 +133,7 @@ impl Principal {
     }
 
     /// Reads `User:alice`; a text without a type is the name of a user.
-    pub fn of(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         match text.split_once(':') {
             Some((kind, name)) => Self::new(kind, name),
             None => Self::user(text),
@@ -284,10 +284,10 @@ mod tests {
 
     #[test]
     fn a_name_may_hold_colons() {
-        let principal = Principal::of("User:CN=a:b,O=c");
+        let principal = Principal::parse("User:CN=a:b,O=c");
         assert_eq!((principal.kind(), principal.name()), ("User", "CN=a:b,O=c"));
-        assert_eq!(Principal::of("alice"), Principal::user("alice").by_token(true));
+        assert_eq!(Principal::parse("alice"), Principal::user("alice").by_token(true));
         assert_eq!(Principal::default().as_str(), "User:ANONYMOUS");
-        assert_eq!((Principal::of(":").kind(), Principal::of(":").name()), ("", ""));
+        assert_eq!((Principal::parse(":").kind(), Principal::parse(":").name()), ("", ""));
     }
 }

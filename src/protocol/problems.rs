@@ -27,7 +27,7 @@ pub struct Problem {
     pub text: String,
     /// The nodes that could not return after a stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub strands: Option<Strands>,
+    pub strands: Option<AffectedNodes>,
     /// The group that it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
@@ -39,7 +39,7 @@ pub struct Problem {
 /// The nodes that a problem would keep from returning after a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Strands {
+pub enum AffectedNodes {
     /// The node that has the problem.
     Itself,
     /// Any node.
@@ -266,16 +266,16 @@ impl Problem {
     }
 
     /// Sets the topic that the problem is about. `nameless` is its text without the topic's name.
-    pub fn of_topic(self, topic: &str, nameless: impl Into<String>) -> Self {
+    pub fn with_topic(self, topic: &str, nameless: impl Into<String>) -> Self {
         Self { topic: Some((topic.to_owned(), nameless.into())), ..self }
     }
 
     /// Sets the group and the topic that the problem is about, and puts their names before the
     /// text. So the text must continue a sentence whose subject is the group.
-    pub fn of_group(self, group: &str, topic: &str) -> Self {
+    pub fn with_group(self, group: &str, topic: &str) -> Self {
         let nameless = format!("a group {}", self.text);
         let text = format!("the group {}, which reads {topic}, {}", OnOneLine(group), self.text);
-        Self { text, group: Some(group.to_owned()), ..self }.of_topic(topic, nameless)
+        Self { text, group: Some(group.to_owned()), ..self }.with_topic(topic, nameless)
     }
 
     /// The text without the names of its group and topic.
@@ -293,7 +293,7 @@ impl Problem {
     pub fn would_strand(&self, node: NodeId) -> bool {
         // Earlier releases send only the code of a key that a restart would lose.
         let affects_its_node = self.strands.is_some() || self.code == Code::MasterKeyUnconfirmed;
-        self.strands == Some(Strands::All) || (affects_its_node && self.node == node)
+        self.strands == Some(AffectedNodes::All) || (affects_its_node && self.node == node)
     }
 
     /// The problem of a full log directory.

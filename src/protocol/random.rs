@@ -59,7 +59,7 @@ impl Random {
     }
 
     /// A random element of `items`, which must not be empty.
-    pub fn one<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+    pub fn choose<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len())]
     }
 

@@ -38,7 +38,7 @@ impl Sent {
     }
 
     /// The position that a partition of a response names.
-    pub fn of(partition: &PartitionData) -> Option<Self> {
+    pub fn from_response(partition: &PartitionData) -> Option<Self> {
         let (end, epoch) = partition.unknown_tags.get(STREAM)?.split_first_chunk()?;
         let epoch = LeaderEpoch::from_be_bytes(*epoch.first_chunk()?);
         Some(Self { end: Offset::from_be_bytes(*end), epoch })

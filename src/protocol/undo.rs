@@ -1,7 +1,7 @@
 //! The values of `vltava undo`, which are stored and sent as JSON. `operations::undo` explains how they work together.
 //!
-//! An [`Act`] is a destructive change that passes the controller, and is stored in the metadata. A
-//! [`Note`] lies on a broker's disk, beside the deleted records that it describes.
+//! An [`DestructiveChange`] is a destructive change that passes the controller, and is stored in the metadata. A
+//! [`UndoManifest`] lies on a broker's disk, beside the deleted records that it describes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ pub const ORDERS: &str = "undo.purge.orders";
 
 /// A destructive change of the metadata, or the undoing of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Act {
+pub struct DestructiveChange {
     /// The controller's time.
     pub time: Millis,
     /// The principal that has asked for it.
@@ -36,7 +36,7 @@ pub struct Act {
     pub account: Option<Account>,
 }
 
-/// The part of an [`Act`] that can be read even if its change is of a later release.
+/// The part of an [`DestructiveChange`] that can be read even if its change is of a later release.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Dated {
     /// The controller's time.
@@ -53,7 +53,7 @@ pub struct Account {
     pub coordinators: Vec<(NodeId, Uuid, Vec<PartitionId>)>,
 }
 
-/// The content of an [`Act`].
+/// The content of an [`DestructiveChange`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// This topic was deleted.
@@ -177,7 +177,7 @@ impl Source {
 
 /// The description of a folder in which a broker keeps deleted data, so that it can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct UndoManifest {
     /// The name of the topic.
     pub topic: String,
     /// The partition.
@@ -304,9 +304,9 @@ pub struct Position {
 
 /// A folder of deleted data on a broker, as the broker reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct UndoFolder {
     /// Its note.
-    pub note: Note,
+    pub note: UndoManifest,
     /// The present leader epoch of the partition; for a deleted topic that of the last record.
     pub epoch: Option<LeaderEpoch>,
     /// Whether the replica has all committed records.
@@ -352,9 +352,9 @@ pub struct Holdings {
     #[serde(default)]
     pub unasked: Vec<PartitionId>,
     /// The acts in its metadata, by their keys.
-    pub acts: BTreeMap<String, Act>,
+    pub acts: BTreeMap<String, DestructiveChange>,
     /// Its folders.
-    pub held: Vec<Held>,
+    pub held: Vec<UndoFolder>,
     /// The ends of transactions that its coordinators have noted, each with the time.
     #[serde(default)]
     pub outcomes: Vec<(Millis, Outcome)>,

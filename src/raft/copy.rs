@@ -15,7 +15,7 @@ use crate::store::{control_records, provenance, replay};
 use crate::voters::VoterSet;
 use vltava_log::files::disk::Disk;
 use vltava_log::files::{File, Files};
-use vltava_log::scan::{Bad, Scanner};
+use vltava_log::scan::{ScanError, Scanner};
 use vltava_metadata::snapshot::{self, SnapshotId};
 use vltava_metadata::{Image, Loader};
 use vltava_protocol::error::Error;
@@ -39,7 +39,7 @@ pub(crate) fn scan(
     mut visit: impl FnMut(&Batch<'_>),
 ) -> Result<(), Error> {
     for (base, path) in segments(files, dir)? {
-        if let Err(Bad::Io(error)) = scan_segment(files, &path, base, &mut visit) {
+        if let Err(ScanError::Io(error)) = scan_segment(files, &path, base, &mut visit) {
             return Err(Error::io(path.display())(error));
         }
     }
@@ -51,9 +51,9 @@ fn scan_segment(
     path: &Path,
     base: Offset,
     visit: &mut impl FnMut(&Batch<'_>),
-) -> Result<(), Bad> {
-    let file = open(files, path).map_err(Bad::Io)?;
-    let mut scanner = Scanner::batches(&*file, 0, file.len().map_err(Bad::Io)?, base);
+) -> Result<(), ScanError> {
+    let file = open(files, path).map_err(ScanError::Io)?;
+    let mut scanner = Scanner::batches(&*file, 0, file.len().map_err(ScanError::Io)?, base);
     while let Some(found) = scanner.next_header()? {
         let batch = scanner.batch(&found)?;
         batch.check_crc()?;
@@ -114,7 +114,7 @@ impl MetadataCopy {
             replay(&mut loader, &batch)?;
             // This only moves the loader's image to this batch. The image is read after the loop.
             loader.take(provenance(&batch));
-            end = SnapshotId::of(provenance(&batch));
+            end = SnapshotId::from_provenance(provenance(&batch));
         }
 
         // Intact batches after a gap prove that records are lost. So does a committed offset or a

@@ -295,7 +295,7 @@ impl Quorum {
 
     /// Sets the listener by which this node reaches controllers: the first of
     /// `controller.listener.names`. Only the first call has an effect.
-    pub fn connect_by(&self, listener: String) {
+    pub fn set_listener(&self, listener: String) {
         // Setting the listener twice is harmless: a restarted actor has the same configuration.
         let _ = self.0.listener.set(listener);
     }
@@ -312,7 +312,7 @@ impl Quorum {
             return Some(address.clone());
         }
         let voters = self.voters();
-        let endpoint = voters.get(leader_id)?.at(self.listener())?;
+        let endpoint = voters.get(leader_id)?.endpoint_for(self.listener())?;
         Some((endpoint.host.clone(), endpoint.port))
     }
 
@@ -350,7 +350,7 @@ impl Quorum {
             self.0.role.store(Arc::new(role));
             // The metrics time an election from the first candidacy until there is a leader.
             match machine.role() {
-                Role::Prospective(_) | Role::Candidate(_) => self.metrics().stands(now),
+                Role::Prospective(_) | Role::Candidate(_) => self.metrics().election_started(now),
                 Role::Leader(_) | Role::Follower(_) => self.metrics().elected(now),
                 _ => {}
             }

@@ -19,7 +19,7 @@ use crate::{batch, copy};
 use vltava_log::files::{Durability, Files, remove_if_there, replace};
 use vltava_log::names;
 use vltava_log::salvage::intact_batches;
-use vltava_log::scan::{Bad, Scanner};
+use vltava_log::scan::{ScanError, Scanner};
 use vltava_metadata::snapshot::{self, BATCH_UNPACKED_MAX, SnapshotId};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
@@ -189,7 +189,7 @@ fn find_damage(files: &dyn Files, segments: &[Segment]) -> Result<Option<Damage>
             match check_next(&mut scanner, &mut expected) {
                 Ok(Some(true)) => {}
                 Ok(None) => break,
-                Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
+                Err(ScanError::Io(error)) => return Err(Error::io(path.display())(error)),
                 Ok(Some(false)) | Err(_) => return Ok(Some(damage)),
             }
         }
@@ -198,7 +198,10 @@ fn find_damage(files: &dyn Files, segments: &[Segment]) -> Result<Option<Damage>
 }
 
 /// Whether the next batch of a segment is the expected one; none at the segment's end.
-fn check_next(scanner: &mut Scanner<'_>, expected: &mut Expected) -> Result<Option<bool>, Bad> {
+fn check_next(
+    scanner: &mut Scanner<'_>,
+    expected: &mut Expected,
+) -> Result<Option<bool>, ScanError> {
     let Some(found) = scanner.next_header()? else { return Ok(None) };
     scanner.batch(&found)?.check_crc()?;
     Ok(Some(expected.accepts(&found.header)))

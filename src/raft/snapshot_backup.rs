@@ -83,7 +83,7 @@ mod tests {
         };
         let bytes = snapshot::encode(&image, &Contents::default(), 1_000).expect("a snapshot");
         assert_eq!(repair(&Disk, dir, &backup).expect("nothing there"), None);
-        let id = SnapshotId::of(image.provenance);
+        let id = SnapshotId::from_provenance(image.provenance);
         snapshot::write(&Disk, dir, id, &bytes).expect("written");
         assert_eq!(repair(&Disk, dir, &backup).expect("sound"), Some(id));
         refresh(&Disk, dir, id, &backup);

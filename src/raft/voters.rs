@@ -73,7 +73,7 @@ pub struct Voter {
 
 impl Voter {
     /// The voter's endpoint for `listener`; its first endpoint if there is no match, or the name is empty.
-    pub fn at(&self, listener: &str) -> Option<&Endpoint> {
+    pub fn endpoint_for(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.name == listener).or(self.endpoints.first())
     }
 

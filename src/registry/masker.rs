@@ -328,7 +328,7 @@ impl<'a> Masker<'a> {
     /// Returns whether an `earlier` header with a schema id would mask `data` differently from
     /// `served`, the result for the `last` header. The value must then be emptied. An application
     /// that forwards headers may add the old ones before or after its serializer's.
-    pub fn header_objects(
+    pub fn header_conflicts(
         &mut self,
         earlier: &[u8],
         last: &[u8],

@@ -31,7 +31,7 @@ fn rename_topic_subject(subject: &str, topics: &BTreeMap<String, String>) -> Opt
 
 impl State {
     /// The state that a registry has listed under `GET /copies`.
-    pub fn of_listing(text: &str) -> Result<Self, String> {
+    pub fn from_listing(text: &str) -> Result<Self, String> {
         let records: Vec<[String; 2]> =
             serde_json::from_str(text).map_err(|error| error.to_string())?;
         let mut state = Self::default();

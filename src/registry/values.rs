@@ -59,7 +59,7 @@ impl<'a> TopicSchemas<'a> {
     }
 
     /// The newest version of the topic's subject, if that is a JSON Schema.
-    pub fn newest_of_json(&self) -> Option<TopicSchema> {
+    pub fn newest_json_schema(&self) -> Option<TopicSchema> {
         let subject =
             self.state.unaliased(self.side(&Masks::default(), self.strategy).own_subject());
         let newest = self.state.live(&subject).next_back()?;

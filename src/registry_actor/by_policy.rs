@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::effort::CLIENT_ID;
 use crate::{Asked, Caller};
 use vltava_registry::Answer;
-use vltava_requests::api::authorize::host_of;
+use vltava_requests::api::authorize::java_host_address;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::decision::Decision;
 use vltava_requests::api::policy::{AT_ONCE, Key, Policy, Verdict};
@@ -41,7 +41,7 @@ impl<'a> Asker<'a> {
         if context.authorizer.as_ref()?.is_super_user(caller.principal.as_str()) {
             return None;
         }
-        let host = host_of(caller.address);
+        let host = java_host_address(caller.address);
         let login = policy.login_key(&caller.principal);
         let has_groups = context.config.load().authorizer_groups_enable();
         Some(Self { policy, caller, host, client_id, login, has_groups })
@@ -52,7 +52,7 @@ impl<'a> Asker<'a> {
     }
 
     pub(crate) fn ask(&self, action: Action<'_>) -> Decision<Verdict> {
-        let question = Question::of(action);
+        let question = Question::from_action(action);
         let sender = Sender::over_http(&self.caller.principal, &self.host, self.client_id);
         let sender = Sender { has_groups: self.has_groups, ..sender };
         self.policy.ask(self.key(&question), &question, || opa::input(&sender, &question))
@@ -64,7 +64,7 @@ impl<'a> Asker<'a> {
         let mut verdicts = call.verdicts.lock();
         *verdicts
             .entry((operation, resource_type, name.to_owned()))
-            .or_insert_with(|| self.policy.fresh(self.key(&Question::of(action))))
+            .or_insert_with(|| self.policy.fresh(self.key(&Question::from_action(action))))
     }
 }
 

@@ -85,7 +85,7 @@ pub struct Registry(Arc<Context>);
 
 impl Registry {
     /// The registry of a broker.
-    pub const fn of(context: Arc<Context>) -> Self {
+    pub const fn new(context: Arc<Context>) -> Self {
         Self(context)
     }
 

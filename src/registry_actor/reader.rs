@@ -116,17 +116,26 @@ async fn read_once(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<
 
 /// Applies the records of `batches` to `loaded`. An unreadable record is counted and skipped.
 fn apply(context: &Context, mut loaded: Loaded, batches: &[u8]) -> Result<Loaded, RecordsError> {
-    internal_topic::each_record::<()>(batches, &mut loaded.next, UNPACKED_BYTES_MAX, |record| {
-        let key = record.key.unwrap_or_default();
-        let offset = record.offset;
-        if let Err(why) = loaded.state.apply(key, record.value, record.timestamp) {
-            context.schemas.counts.unreadable.fetch_add(1, Ordering::Relaxed);
-            if SKIPPED.passes() {
-                tracing::warn!(offset, why, "skipped an unreadable record of the schemas topic");
+    internal_topic::for_each_record::<()>(
+        batches,
+        &mut loaded.next,
+        UNPACKED_BYTES_MAX,
+        |record| {
+            let key = record.key.unwrap_or_default();
+            let offset = record.offset;
+            if let Err(why) = loaded.state.apply(key, record.value, record.timestamp) {
+                context.schemas.counts.unreadable.fetch_add(1, Ordering::Relaxed);
+                if SKIPPED.passes() {
+                    tracing::warn!(
+                        offset,
+                        why,
+                        "skipped an unreadable record of the schemas topic"
+                    );
+                }
             }
-        }
-        ControlFlow::Continue(())
-    })?;
+            ControlFlow::Continue(())
+        },
+    )?;
     Ok(loaded)
 }
 

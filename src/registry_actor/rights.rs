@@ -21,7 +21,7 @@ use vltava_observers::audit::Event;
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::text::OnOneLine;
 use vltava_registry::{Need, Rights, TopicMasks};
-use vltava_requests::api::authorize::{AUDIT, host_of};
+use vltava_requests::api::authorize::{AUDIT, java_host_address};
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
@@ -48,7 +48,7 @@ pub(crate) struct Acls<'a> {
 impl<'a> Acls<'a> {
     pub(crate) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
         let image = context.image();
-        let host = host_of(call.caller.address);
+        let host = java_host_address(call.caller.address);
         let authorizer = context.authorizer.as_ref();
         let membership = authorizer
             .and_then(|authorizer| authorizer.membership(&image, &call.caller.principal, &host));
@@ -204,7 +204,7 @@ pub(crate) async fn may_read(
     }
 
     let image = context.image();
-    let host = host_of(caller.address);
+    let host = java_host_address(caller.address);
     let membership = authorizer.membership(&image, &caller.principal, &host);
     let principal = caller.principal.as_str();
     let sender = Subject { principal, host: &host, membership: membership.as_ref() };

@@ -42,7 +42,11 @@ pub fn end_of_gaps(records: &[u8], fetch_offset: Offset) -> Option<Offset> {
 
 /// Whether a replica that has been behind for `behind_ms` may have missed a tombstone, which stays
 /// for `delete_retention_ms`.
-pub fn outlasts(behind_ms: Millis, delete_retention_ms: Millis, is_first_copy: bool) -> bool {
+pub fn may_have_missed_tombstones(
+    behind_ms: Millis,
+    delete_retention_ms: Millis,
+    is_first_copy: bool,
+) -> bool {
     behind_ms > delete_retention_ms.max(if is_first_copy { FIRST_COPY_MS } else { 0 })
 }
 
@@ -93,11 +97,13 @@ impl Gap {
     pub(crate) fn fetch_again_from(&self) -> Option<Offset> {
         // A leader removes a tombstone only with the values of its key, and none while this follower copies.
         let is_too_slow = |copied_ms| {
-            self.complete_from.is_none() && outlasts(copied_ms, self.delete_retention_ms, true)
+            self.complete_from.is_none()
+                && may_have_missed_tombstones(copied_ms, self.delete_retention_ms, true)
         };
         let may_miss = self.doubtful_to() > self.end
             && self.copied_ms.is_none_or(is_too_slow)
-            && (self.is_stored || outlasts(self.age_ms, self.delete_retention_ms, false))
+            && (self.is_stored
+                || may_have_missed_tombstones(self.age_ms, self.delete_retention_ms, false))
             && !vltava_runtime::faults::is_planted("tombstones-go-by-time");
         if !may_miss {
             return None;

@@ -118,9 +118,9 @@ impl Default for Device {
 
 /// A guard that keeps a file system call registered as running until it is dropped.
 #[derive(Debug)]
-pub struct Running<'a>(&'a Device, u64);
+pub struct CallGuard<'a>(&'a Device, u64);
 
-impl Drop for Running<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut calls = self.0.calls.lock();
@@ -135,7 +135,7 @@ impl Drop for Running<'_> {
 
 impl Device {
     /// Registers a call of the file system.
-    pub fn begin(&self, call: Call) -> Running<'_> {
+    pub fn begin(&self, call: Call) -> CallGuard<'_> {
         if is_serving() {
             self.serving_calls.fetch_add(1, Ordering::Relaxed);
             tracing::debug!(?call, backtrace = %std::backtrace::Backtrace::capture(), "a serving thread does blocking disk I/O");
@@ -145,7 +145,7 @@ impl Device {
         calls.next_ticket += 1;
         let ticket = calls.next_ticket;
         calls.running.push((ticket, call, now));
-        Running(self, ticket)
+        CallGuard(self, ticket)
     }
 
     /// The number of calls so far that could have blocked a thread that serves sockets.

@@ -162,7 +162,7 @@ struct Search<'a> {
 
 impl Authorizer {
     /// The authorizer that a node's configuration names; none if everything is allowed.
-    pub fn of(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config) -> Option<Self> {
         let users = config.super_users().map(str::to_owned);
         let authorizer = Self::new(users, config.allow_everyone_if_no_acl_found());
         let authorizer = if config.has_opa() {
@@ -296,7 +296,7 @@ impl Authorizer {
         for principal in [who.principal, WILDCARD_PRINCIPAL].into_iter().chain(groups_and_roles) {
             for operation in [operation, Operation::All] {
                 let codes = (operation.code(), resource_type.code());
-                for (_, acl) in image.acls.of(principal, codes, None) {
+                for (_, acl) in image.acls.for_principal(principal, codes, None) {
                     let allows = acl.permission_type == PermissionType::Allow.code();
                     if allows && matches_host(acl, who.host) && !is_denied(acl) {
                         return true;
@@ -377,7 +377,7 @@ impl<'a> Search<'a> {
 
         // Reading `/tags/…` reveals masked fields, and needs an ACL that names tags. A pattern such
         // as `*` matches that name too, so its permission is taken back.
-        if self.is_for_tag && self.allow.is_some_and(|acl| !acl.is_of_tags()) {
+        if self.is_for_tag && self.allow.is_some_and(|acl| !acl.is_about_masked_fields()) {
             self.allow = allowed_before;
         }
         self.deny.is_some()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::listener::{ListenerSecurity, load_tls_server};
-use crate::outbound::{Rehearsal, to_controllers};
+use crate::outbound::{ControllerTlsCheck, to_controllers};
 use vltava_config::{Config, keys};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_protocol::types::list_items;
@@ -18,11 +18,12 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
         }
 
         let name = listener.name.as_str();
-        let enabled = after.of_listener(name, None, "sasl.enabled.mechanisms").unwrap_or_default();
+        let enabled =
+            after.listener_setting(name, None, "sasl.enabled.mechanisms").unwrap_or_default();
         for mechanism in list_items(&enabled).filter_map(Mechanism::from_name) {
             // The JAAS entry lists the users. Only a new or changed one is checked.
-            let old = before.of_listener(name, Some(mechanism.name()), "sasl.jaas.config");
-            let new = after.of_listener(name, Some(mechanism.name()), "sasl.jaas.config");
+            let old = before.listener_setting(name, Some(mechanism.name()), "sasl.jaas.config");
+            let new = after.listener_setting(name, Some(mechanism.name()), "sasl.jaas.config");
             let Some(new) = new.filter(|new| old.as_ref() != Some(new)) else { continue };
             sasl::check_change(mechanism, old.as_deref(), &new, after.is_for_nodes(name)).map_err(
                 |why| {
@@ -62,7 +63,9 @@ pub fn check_certificates(
     if has_changed_tls(before, after, &controllers) {
         // Test the new certificates against a stand-in for the controllers' listener, and then
         // load the other settings of that connection.
-        Rehearsal::new(before).renew(after).map_err(|why| tls_refusal(&controllers, &why))?;
+        ControllerTlsCheck::new(before)
+            .renew(after)
+            .map_err(|why| tls_refusal(&controllers, &why))?;
         to_controllers(after).map_err(|why| tls_refusal(&controllers, &why))?;
     }
     Ok(())
@@ -79,6 +82,7 @@ fn has_changed_tls(before: &Config, after: &Config, listener: &str) -> bool {
     names.any(|name| {
         let key = keys::listener_key(&name).unwrap_or(&name);
         key.starts_with("ssl.")
-            && before.of_listener(listener, None, key) != after.of_listener(listener, None, key)
+            && before.listener_setting(listener, None, key)
+                != after.listener_setting(listener, None, key)
     })
 }

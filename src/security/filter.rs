@@ -44,7 +44,7 @@ impl AclFilter {
         let name =
             if self.pattern_type == PatternType::Match { None } else { self.name.as_deref() };
         let codes = (self.operation.code(), self.resource_type.code());
-        acls.of(principal, codes, name).filter_map(matching).collect()
+        acls.for_principal(principal, codes, name).filter_map(matching).collect()
     }
 
     /// Whether `acl` meets all conditions.

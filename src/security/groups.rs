@@ -91,7 +91,8 @@ impl Membership {
         // has. Either way that role is only possible.
         let mut possible_roles = BTreeSet::new();
         if groups.is_partial() {
-            let possible = bindings.of_kind(GROUP).filter(|acl| groups.may_include(&acl.principal));
+            let possible =
+                bindings.for_principal_kind(GROUP).filter(|acl| groups.may_include(&acl.principal));
             for acl in possible.filter(|acl| matches_host(acl, host)) {
                 let role = role_principal(acl);
                 if is_denial(acl) {
@@ -212,8 +213,8 @@ impl Membership {
     fn deciding_principals(&self, rules: &Rules) -> Box<[String]> {
         let mut seen = BTreeSet::new();
         let mut principals: Vec<String> = rules
-            .of_kind(GROUP)
-            .chain(rules.of_kind(ROLE))
+            .for_principal_kind(GROUP)
+            .chain(rules.for_principal_kind(ROLE))
             .filter(|acl| {
                 self.has(&acl.principal) || (is_denial(acl) && self.might_have(&acl.principal))
             })

@@ -21,7 +21,7 @@ pub(super) fn no_protocol(listener: &str) -> String {
 }
 
 /// The names of all mechanisms, for error messages.
-pub fn names_of_all() -> String {
+pub fn mechanism_names() -> String {
     Mechanism::ALL.map(Mechanism::name).join(", ")
 }
 
@@ -39,7 +39,7 @@ pub(super) fn mechanism_setting(
             java_switch(key).or_else(|| config.originals().get(key).cloned())
         }
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
-        _ => config.of_listener(listener, Some(mechanism.name()), key),
+        _ => config.listener_setting(listener, Some(mechanism.name()), key),
     }
 }
 
@@ -89,7 +89,7 @@ pub fn has_directory_groups(config: &Config) -> bool {
 }
 
 /// The directory server of the settings `ldap.*`.
-pub fn directory_of(config: &Config) -> Result<Arc<Directory>, String> {
+pub fn ldap_directory(config: &Config) -> Result<Arc<Directory>, String> {
     let originals = config.originals();
     let settings = originals
         .iter()
@@ -118,8 +118,8 @@ pub(super) fn load_tls_server(config: &Config, name: &str) -> Result<Option<tls:
     }
     let setting = |key: &str| match key {
         // As in Kafka, clients that log in need no certificate, unless this very listener asks for one.
-        "ssl.client.auth" if protocol.has_sasl() => config.only_of_listener(name, key),
-        _ => config.of_listener(name, None, key),
+        "ssl.client.auth" if protocol.has_sasl() => config.listener_override(name, key),
+        _ => config.listener_setting(name, None, key),
     };
     let server = if config.is_for_nodes(name) {
         tls::Server::load_for_nodes(&setting)?
@@ -141,7 +141,7 @@ impl ListenerSecurity {
         let has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
         let has_groups = has_directory_groups(config);
         let directory =
-            if has_passwords || has_groups { Some(directory_of(config)?) } else { None };
+            if has_passwords || has_groups { Some(ldap_directory(config)?) } else { None };
         let super_users = config.super_users().map(str::to_owned).collect();
         Ok(Self { tls, logins, directory, super_users })
     }
@@ -199,13 +199,13 @@ impl ListenerSecurity {
     /// Loads the SASL mechanisms of `listener`, and their limits.
     fn logins(config: &Config, listener: &str) -> Result<Logins, String> {
         let names =
-            config.of_listener(listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
+            config.listener_setting(listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
         let mut mechanisms = Vec::new();
         for name in list_items(&names) {
             let mechanism = Mechanism::from_name(name).ok_or_else(|| {
                 format!(
                     "sasl.enabled.mechanisms: unknown mechanism {name}; the supported ones are {}",
-                    names_of_all()
+                    mechanism_names()
                 )
             })?;
             mechanisms.push(mechanism);
@@ -219,7 +219,7 @@ impl ListenerSecurity {
             let text = setting(*mechanism, "connections.max.reauth.ms").unwrap_or_default();
             (mechanism.name(), text.trim().parse().unwrap_or(0))
         };
-        let receive_bytes = config.of_listener(listener, None, "sasl.server.max.receive.size");
+        let receive_bytes = config.listener_setting(listener, None, "sasl.server.max.receive.size");
         let delay_ms = u64::try_from(config.connection_failed_authentication_delay_ms());
         Ok(Logins {
             server: sasl::Server::load(&mechanisms, &setting)?,

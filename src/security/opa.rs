@@ -32,7 +32,7 @@ pub struct Question<'a> {
 
 impl<'a> Question<'a> {
     /// The question about an action that decides its request.
-    pub const fn of(action: Action<'a>) -> Self {
+    pub const fn from_action(action: Action<'a>) -> Self {
         Self {
             operation: action.operation,
             resource_type: action.resource_type,
@@ -193,7 +193,8 @@ mod tests {
 
     fn sent(sender: &Sender<'_>, resource_type: ResourceType, name: &str) -> Value {
         let action = Action { operation: Operation::Read, resource_type, name };
-        let mut body: Value = serde_json::from_str(&input(sender, &Question::of(action))).unwrap();
+        let mut body: Value =
+            serde_json::from_str(&input(sender, &Question::from_action(action))).unwrap();
         body["input"].take()
     }
 

@@ -50,7 +50,7 @@ fn load_security(config: &Config, listener: &str, mechanism: &str) -> Result<Sec
     let protocol = config.security_protocol(listener).ok_or_else(|| no_protocol(listener))?;
     let mut security = Protection::default();
     if protocol.has_tls() {
-        let client = tls::Client::load(&|key| config.of_listener(listener, None, key))?;
+        let client = tls::Client::load(&|key| config.listener_setting(listener, None, key))?;
         security.tls =
             Some(client.watched(format!("connections to {listener}"), tls::Role::Outbound));
     }
@@ -68,9 +68,9 @@ fn load_security(config: &Config, listener: &str, mechanism: &str) -> Result<Sec
 /// A stand-in for the controllers' TLS listener, on a broker that has none itself. The broker tests new certificates
 /// against it before it uses them, or it could lock itself out. Empty if there is nothing to test: the node has the
 /// listener, or only a client's settings.
-pub struct Rehearsal(ArcSwapOption<tls::Server>);
+pub struct ControllerTlsCheck(ArcSwapOption<tls::Server>);
 
-impl Rehearsal {
+impl ControllerTlsCheck {
     /// Creates the stand-in with the certificates of the current settings.
     pub fn new(config: &Config) -> Self {
         Self(ArcSwapOption::new(Self::listener(config).ok().flatten()))
@@ -92,8 +92,8 @@ impl Rehearsal {
     }
 
     /// Adds to `outlook` the problems with the certificates for connections to `listener`, for
-    /// which [`Rehearsal::reload`] would refuse them. Blocks on disk I/O.
-    pub fn look_ahead(&self, listener: &str, outlook: &mut tls::Outlook) {
+    /// which [`ControllerTlsCheck::reload`] would refuse them. Blocks on disk I/O.
+    pub fn look_ahead(&self, listener: &str, outlook: &mut tls::ExpiryReport) {
         if let Some(server) = &*self.0.load() {
             server.look_ahead(&format!("connections to {listener}"), tls::Role::Outbound, outlook);
         }
@@ -149,7 +149,7 @@ mod tests {
             ("listener.name.c.ssl.client.auth", "required"),
         ]);
         let config = config.expect("a configuration");
-        let rehearsal = Rehearsal::new(&config);
+        let rehearsal = ControllerTlsCheck::new(&config);
         assert_eq!((rehearsal.reload(), rehearsal.renew(&config)), (Ok(()), Ok(())));
         // The controllers do not trust the authority of this certificate.
         put(&key, &["stranger.pem"]);

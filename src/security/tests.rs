@@ -22,12 +22,12 @@ const TYPES: [ResourceType; 3] = [ResourceType::Topic, ResourceType::Group, Reso
 
 fn acl(dice: &mut Random) -> Acl {
     Acl {
-        resource_type: dice.one(&TYPES).code(),
-        resource_name: (*dice.one(&NAMES)).to_owned(),
-        pattern_type: *dice.one(&[3, 4]),
-        principal: (*dice.one(&PRINCIPALS)).to_owned(),
-        host: (*dice.one(&HOSTS)).to_owned(),
-        operation: dice.one(&Operation::ALL[1..]).code(),
+        resource_type: dice.choose(&TYPES).code(),
+        resource_name: (*dice.choose(&NAMES)).to_owned(),
+        pattern_type: *dice.choose(&[3, 4]),
+        principal: (*dice.choose(&PRINCIPALS)).to_owned(),
+        host: (*dice.choose(&HOSTS)).to_owned(),
+        operation: dice.choose(&Operation::ALL[1..]).code(),
         permission_type: if dice.below(4) == 0 { 2 } else { 3 },
     }
 }
@@ -117,14 +117,14 @@ fn decisions_equal_those_of_a_naive_scan_of_all_entries() {
         let allow_all = dice.below(2) == 0;
         let authorizer = Authorizer::new(["User:root".to_owned()], allow_all);
         for _ in 0..60 {
-            let name = *dice.one(&[
+            let name = *dice.choose(&[
                 "abc", "abcd", "ab", "a", "é", "éab", "ea", "foobars", "fo", "z", "*", "ba",
             ]);
-            let principal = *dice.one(&["User:a", "User:b", "User:c", "Group:x", "User:*"]);
-            let host = *dice.one(&["10.0.0.1", "10.0.0.9"]);
+            let principal = *dice.choose(&["User:a", "User:b", "User:c", "Group:x", "User:*"]);
+            let host = *dice.choose(&["10.0.0.1", "10.0.0.9"]);
             let who = Subject { principal, host, membership: None };
-            let operation = *dice.one(&Operation::ALL[2..]);
-            let resource_type = *dice.one(&TYPES);
+            let operation = *dice.choose(&Operation::ALL[2..]);
+            let resource_type = *dice.choose(&TYPES);
             let action = Action { operation, resource_type, name };
             let rule = authorizer.decide(&image, who, action);
             let expected = naive(&acls, who, action, allow_all);
@@ -362,9 +362,9 @@ fn groups_and_roles_match_a_model_and_unknown_groups_gain_nothing() {
         for id in 1..=24_u128 {
             let acl = Acl {
                 resource_type: ResourceType::Topic.code(),
-                resource_name: (*dice.one(&names)).to_owned(),
-                principal: (*dice.one(&principals)).to_owned(),
-                operation: *dice.one(&[2, 3, 4]),
+                resource_name: (*dice.choose(&names)).to_owned(),
+                principal: (*dice.choose(&principals)).to_owned(),
+                operation: *dice.choose(&[2, 3, 4]),
                 ..acl(&mut dice)
             };
             image.acls.insert(Uuid::from_bytes(id.to_be_bytes()), acl.clone());

@@ -7,14 +7,14 @@ use vltava_network::sasl::{Mechanism, Token, Users};
 use vltava_protocol::types::{Millis, ScramCredential};
 
 /// The cluster's SCRAM users and delegation tokens at one moment.
-pub struct UsersOf {
+pub struct ClusterUsers {
     /// The cluster's metadata.
     pub image: Arc<Image>,
     /// The current time, for the expiry of tokens.
     pub now_ms: Millis,
 }
 
-impl Users for UsersOf {
+impl Users for ClusterUsers {
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
         let id = mechanism.scram()?.id();
         self.image.scram.get(id, user).map(|credential| credential.as_ref().clone())

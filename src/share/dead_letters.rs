@@ -19,7 +19,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 
-use crate::partition::registry::{DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters};
+use crate::partition::registry::{
+    DEAD_LETTER_TOPIC, DeadLetterRange, DeadLetters, Original, WriteLetters,
+};
 use vltava_client::partition::Target;
 use vltava_client::produce;
 use vltava_config::{Config, LogConfig, master_key};
@@ -127,7 +129,7 @@ async fn write(
     // not block the group for long.
     let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
 
-    while let Some(GivenUp { first: next, .. }) = letters.next(from) {
+    while let Some(DeadLetterRange { first: next, .. }) = letters.next(from) {
         let originals = read_originals(&context, &letters, next, &mut pauses).await;
         for attempt in 1.. {
             match send(&context, &peers, &letters, next, &originals).await {
@@ -325,7 +327,7 @@ async fn read_originals(
 
 /// Placeholders for records that cannot be masked. They have no key or value, but a header that
 /// says so, lest their dead letters be taken for tombstones.
-fn unmaskable(GivenUp { first, last, .. }: GivenUp) -> Originals {
+fn unmaskable(DeadLetterRange { first, last, .. }: DeadLetterRange) -> Originals {
     let marked = Original { headers: vec![(MASKED, Bytes::from("value"))], ..Original::default() };
     let records = (first..=last).map(|offset| (offset, marked.clone())).collect_map();
     Originals { records, last, ..Default::default() }

@@ -94,7 +94,7 @@ impl World {
         // At 20 bytes a second, the copy falls behind the compaction.
         throttle(&mut client, "20").await;
         if between_disks {
-            let disk = *self.random.one(&DISKS);
+            let disk = *self.random.choose(&DISKS);
             mover::ask(self.shared.clone(), id, disk, vec![tp]).await;
         } else {
             // Take the replica away from the broker, and give it back, so that it is copied anew.
@@ -168,8 +168,8 @@ impl World {
         self.event_log.count(Event::DamagedCheckpoint, 1);
         for name in [RECOVERY_POINTS, CLEANER_OFFSETS, HIGH_WATERMARKS] {
             if self.random.below(3) > 0 {
-                let disk = self.random.one(self.site.disks());
-                let bytes = *self.random.one(&["", "0\n7\nt"]);
+                let disk = self.random.choose(self.site.disks());
+                let bytes = *self.random.choose(&["", "0\n7\nt"]);
                 self.event_log.note(format!("{disk}/{name} is damaged"));
                 let files = self.machines[node].files();
                 let path = Path::new(disk).join(name);

@@ -136,7 +136,7 @@ impl World {
         self.pause_up_to(3_000).await;
         let mut tps = topics::shared_partitions(&self.site);
         tps.push(TopicPartition::new("__share_group_state", 0));
-        let tp = self.random.one(&tps);
+        let tp = self.random.choose(&tps);
         let leader = self.metadata.leader(tp);
         let Some(node) = self.node_with(leader).filter(|node| self.may_die(*node)) else { return };
 

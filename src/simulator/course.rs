@@ -270,7 +270,7 @@ impl Course {
             if budget == 0 {
                 return None;
             }
-            let step = *random.one(&choices);
+            let step = *random.choose(&choices);
             budget = budget.saturating_sub(step.cost_and_event().map_or(1, |(cost, _)| cost));
             Some(step)
         };

@@ -117,7 +117,7 @@ impl World {
     }
 
     fn take_any_disk(&mut self, node: usize) {
-        let disk = *self.random.one(&DISKS);
+        let disk = *self.random.choose(&DISKS);
         self.take_disk(node, disk);
     }
 

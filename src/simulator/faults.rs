@@ -102,7 +102,7 @@ impl World {
         if candidates.is_empty() {
             return None;
         }
-        Some(*self.random.one(&candidates))
+        Some(*self.random.choose(&candidates))
     }
 
     /// A random node that is running.
@@ -270,7 +270,7 @@ impl World {
         let id = self.machines[node].id;
         let disks = self.site.disks();
         if disks.len() > 1 && self.random.below(3) > 0 {
-            let disk = *self.random.one(disks);
+            let disk = *self.random.choose(disks);
             self.event_log.note(format!("node {id} gets a new disk for {disk}"));
             self.event_log.count(Event::DiskReplacement, 1);
             return self.machines[node].wipe(&self.network, &[disk]);
@@ -386,8 +386,8 @@ impl World {
     fn slow_down(&mut self) {
         let nodes = self.machines.iter().map(|machine| machine.ip);
         let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
-        let from = *self.random.one(&hosts);
-        let to = *self.random.one(&hosts);
+        let from = *self.random.choose(&hosts);
+        let to = *self.random.choose(&hosts);
         let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
         self.event_log.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));
         self.network.set_link(from, to, Link { is_cut: false, delay_max_ms });
@@ -405,7 +405,7 @@ impl World {
     fn fail_call(&mut self) {
         let Some(node) = self.pick_killable() else { return };
         let calls = [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create];
-        let call = *self.random.one(&calls);
+        let call = *self.random.choose(&calls);
         self.event_log.note(format!("the next {call:?} of node {} fails", self.machines[node].id));
         self.machines[node].files().fail_next(call, io::ErrorKind::Other);
         self.machines[node].has_bad_disk = true;
@@ -414,7 +414,7 @@ impl World {
     /// Fills a disk until the faults are next repaired, or until the process starts again.
     fn fill_disk(&mut self) {
         let Some(node) = self.pick_killable() else { return };
-        let directory = *self.random.one(&[self.site.disks(), &[METADATA]].concat());
+        let directory = *self.random.choose(&[self.site.disks(), &[METADATA]].concat());
         self.event_log.note(format!("node {} has no room in {directory}", self.machines[node].id));
         self.machines[node].files().fill_under(Some(Path::new(directory)));
         self.machines[node].has_bad_disk = true;

@@ -189,8 +189,8 @@ impl Run {
 
     async fn step(&mut self) {
         let members = self.members();
-        let at = *self.random.one(&members);
-        let other = *self.random.one(&members);
+        let at = *self.random.choose(&members);
+        let other = *self.random.choose(&members);
         match self.random.below(12) {
             0 => self.crash(at),
             1 => self.wipe(at),

@@ -389,7 +389,7 @@ impl Machine {
             return None;
         }
 
-        let path = random.one(&closed).clone();
+        let path = random.choose(&closed).clone();
         let bytes = self.files.read(&path).ok()?;
         let sizes: Vec<_> =
             split(&bytes).filter_map(Result::ok).map(|batch| batch.bytes().len()).collect();

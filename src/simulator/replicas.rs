@@ -184,7 +184,8 @@ impl Replicas {
                 let epoch = header.partition_leader_epoch;
                 // A diskless log stores only a reference to the real batch. Use the real batch's
                 // checksum, because remote and repaired segments have the real batch.
-                let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
+                let crc =
+                    Reference::parse(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
                 let actual = (last, epoch, if is_compacted { 0 } else { crc });
                 let expected = committed.entry(header.base_offset).or_insert(actual);
                 if *expected != actual {

@@ -19,7 +19,7 @@ impl World {
             return None;
         }
         let disks = self.site.disks();
-        Some((node, *self.random.one(&[disks, disks, &[METADATA]].concat())))
+        Some((node, *self.random.choose(&[disks, disks, &[METADATA]].concat())))
     }
 
     /// A disk hangs for a while. Sometimes it stays hung, so that later faults come on top.

@@ -98,7 +98,7 @@ impl World {
             .find_map(|machine| machine.node.as_ref())
             .ok_or("no node runs")?
             .image();
-        let entry = image.topics.id(&tp.topic).and_then(|id| tables::of_topic(&image, id));
+        let entry = image.topics.id(&tp.topic).and_then(|id| tables::table_of_topic(&image, id));
         let lake = Lake { store: self.bucket.store.store(), url: LOCATION.to_owned() };
         let (_, entry) = entry.ok_or("it has no entry")?;
         let rows = read_table(&lake, &entry).await.map_err(|error| error.to_string())?;

@@ -175,7 +175,7 @@ impl Bucket {
                 for batch in split(&bytes).flatten() {
                     let offset = batch.header().base_offset;
                     self.followed.insert(key, batch.header().next_offset());
-                    let Ok(Some(reference)) = Reference::of(&batch) else { continue };
+                    let Ok(Some(reference)) = Reference::parse(&batch) else { continue };
                     self.event_log.count_if(Event::Reference, is_final);
                     let is_copied = || {
                         self.batches(&view, replica.id, offset)
@@ -236,7 +236,7 @@ impl World {
             Faults { forgetful_percent: 30, ..Faults::default() },
             Faults { forgetful_percent: 100, ..Faults::default() },
         ];
-        let faults = *self.random.one(&kinds);
+        let faults = *self.random.choose(&kinds);
         // In half of the cases the fault hits one node, and otherwise all.
         let count = self.machines.len();
         let drawn = self.random.below(2 * count);

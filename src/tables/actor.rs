@@ -148,7 +148,7 @@ pub async fn run(
         }
 
         // Only a topic whose settings have changed can have got a table.
-        topic_names.extend(image.configs.topics_unlike(&previous_image.configs));
+        topic_names.extend(image.configs.differing_topics(&previous_image.configs));
         topic_names.retain(|name| tables::mode(&image, name).is_some());
         let mut to_write = BTreeSet::new();
         for topic in topic_names.iter().filter_map(|name| image.topics.by_name(name)) {

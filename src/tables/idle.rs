@@ -107,7 +107,7 @@ async fn try_note_lack(
     let context = shared.context();
     let _turn = shared.turns.acquire().await?;
     let image = context.image();
-    let Some((name, before)) = tables::of_topic(&image, topic_id) else { return Ok(()) };
+    let Some((name, before)) = tables::table_of_topic(&image, topic_id) else { return Ok(()) };
     // The offsets up to which the table has the partitions. It has none if it was never created.
     let positions = match before.metadata {
         Some(_) => Table::open(&shared.catalog, name).await?.mark.positions,

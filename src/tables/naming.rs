@@ -32,7 +32,7 @@ pub(crate) async fn find_or_reserve_table(
 ) -> Result<String> {
     let context = &catalog.entries;
     let image = context.image();
-    if let Some((name, _)) = tables::of_topic(&image, topic_id) {
+    if let Some((name, _)) = tables::table_of_topic(&image, topic_id) {
         return Ok(name.to_owned());
     }
 
@@ -51,7 +51,7 @@ pub(crate) async fn find_or_reserve_table(
     }
 
     // Take over the table of a former id. It no longer lacks the records of a deleted topic.
-    if let Some((name, entry)) = former_ids.find_map(|id| tables::of_topic(&image, id)) {
+    if let Some((name, entry)) = former_ids.find_map(|id| tables::table_of_topic(&image, id)) {
         let taken_over = Entry { topic_id, lacking: Default::default(), ..entry.clone() };
         context.swap(name, Some(&entry), &taken_over).await?;
         return Ok(name.to_owned());

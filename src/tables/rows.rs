@@ -263,7 +263,7 @@ impl Rows {
             if record.offset >= end {
                 return ControlFlow::Break(());
             }
-            obstacle = self.add_record(&chunk.place, record).err();
+            obstacle = self.add_record(&chunk.partition, record).err();
             if obstacle.is_some() {
                 return ControlFlow::Break(());
             }

@@ -210,8 +210,8 @@ fn parse(
     // `text` is the JSON Schema to use if none is registered.
     let (registered, text) = match (frame, name) {
         (Some(frame), _) => (Some(subjects.find(frame)?), String::new()),
-        (None, []) => (subjects.newest_of_json(), "{}".to_owned()),
-        (None, BARE_EVENT) => (subjects.newest_of_json(), EVENT_SCHEMA.to_owned()),
+        (None, []) => (subjects.newest_json_schema(), "{}".to_owned()),
+        (None, BARE_EVENT) => (subjects.newest_json_schema(), EVENT_SCHEMA.to_owned()),
         (None, _) => {
             (None, connect::json_schema(&serde_json::from_slice(name).map_err(never)?).to_string())
         }

@@ -342,7 +342,7 @@ impl Writer {
         let mut upload = None;
         'file: while !reader.is_done(&mark) && Instant::now() < deadline {
             for chunk in reader.next(&mut mark, context.clock.now()).await {
-                let partition = chunk.place.partition;
+                let partition = chunk.partition.partition;
                 let end = reader.ends[&partition];
                 // The rows and the mark go to another thread, and come back with the result.
                 let stop;

@@ -31,7 +31,7 @@ impl Tiering {
     /// epochs.
     pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
         let is_purging = self.purging.lock().contains(&replica.id);
-        let Some(remote) = self.tier().copies(&replica.id) else { return Ok(None) };
+        let Some(remote) = self.tier().segments(&replica.id) else { return Ok(None) };
         if is_purging {
             return Ok(None);
         }
@@ -45,7 +45,7 @@ impl Tiering {
         let tier = self.node.tier.clone();
         let id = replica.id;
         let applied = replica.with_log(move |log| {
-            tier.copies(&id).map(|copies| apply_remote_segments(log, &copies))
+            tier.segments(&id).map(|copies| apply_remote_segments(log, &copies))
         });
         let Ok(Some(applied)) = applied.await else { return Ok(None) };
         // The offset up to which the log is uploaded.

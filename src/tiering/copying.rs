@@ -11,7 +11,6 @@ use tokio::time::{sleep, timeout};
 use crate::machine::ids;
 use crate::{Tiering, duration};
 use vltava_log::epochs::{EpochEntry, Epochs};
-use vltava_log::original::Original;
 use vltava_log::reference;
 use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
@@ -100,7 +99,7 @@ impl Tiering {
             let windows = Millis::from(config.remote_log_manager_copy_quota_window_num() - 1);
             let burst_seconds =
                 windows * Millis::from(config.remote_log_manager_copy_quota_window_size_seconds());
-            let quota = Fill::of_rate(
+            let quota = Fill::from_rate(
                 config.remote_log_manager_copy_max_bytes_per_second(),
                 burst_seconds.saturating_mul(1_000),
             );
@@ -190,7 +189,7 @@ impl Tiering {
             .map_err(Failure::Passing)?;
         let state = self
             .tier()
-            .copies(&replica.id)
+            .segments(&replica.id)
             .map(|copies| copies.get(copy.id).map(|recorded| recorded.state));
         if matches!(state, Some(None | Some(RemoteSegmentState::Deleting))) {
             // The remote segment was deleted before all its objects were written, so remove them.
@@ -210,7 +209,7 @@ impl Tiering {
         segment: &Arc<Segment>,
         end: Offset,
         epochs: Epochs,
-    ) -> Result<Original, Failure> {
+    ) -> Result<vltava_log::original::SegmentUpload, Failure> {
         let settings = replica.settings().log.clone();
         let is_bucket_plain = !self.tier().storage.is_encrypted();
         if is_bucket_plain && settings.encryption_key.is_some() {
@@ -220,7 +219,7 @@ impl Tiering {
         let checked = segment.clone();
         let interval = settings.index_interval_bytes;
         let checking = vltava_runtime::blocking::spawn_blocking(move || {
-            checked.original(end, epochs, interval)
+            checked.prepare_upload(end, epochs, interval)
         });
         match checking.await.map_err(|panicked| Failure::Lasting(panicked.to_string()))? {
             // The segment may be encrypted although the topic no longer is.
@@ -244,7 +243,7 @@ impl Tiering {
         &self,
         names: &RemoteSegments,
         copy: &mut RemoteSegment,
-        original: Original,
+        original: vltava_log::original::SegmentUpload,
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;

@@ -91,7 +91,8 @@ impl Tiering {
 
     /// Deletes all remote segments of a leader whose topic is not tiered any more.
     pub(super) async fn purge(&self, replica: &Replica) -> Result<(), String> {
-        let Some(copies) = self.tier().copies(&replica.id).filter(|copies| copies.iter().len() > 0)
+        let Some(copies) =
+            self.tier().segments(&replica.id).filter(|copies| copies.iter().len() > 0)
         else {
             return Ok(());
         };
@@ -115,7 +116,8 @@ impl Tiering {
     /// may also be missing because the metadata is an old copy, and its records must then not be
     /// lost.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
-        let Some(copies) = self.tier().copies(&id).filter(|copies| copies.iter().len() > 0) else {
+        let Some(copies) = self.tier().segments(&id).filter(|copies| copies.iter().len() > 0)
+        else {
             return Ok(());
         };
         let is_removed = self.node.image.load().removals.has(id.topic_id);
@@ -179,7 +181,7 @@ impl Tiering {
                     // the right one.
                     if image.topics.by_id(id.topic_id).is_none()
                         && copies.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
-                        && self.tier().catalog_of(&id) == number
+                        && self.tier().metadata_partition(&id) == number
                     {
                         missing.insert(id, before.get(&id).copied().unwrap_or(now));
                     }

@@ -21,7 +21,7 @@ use crate::machine::ledger::Ledger;
 use crate::reporting::{is_guarded, not_deleted};
 use crate::{Tiering, duration};
 use vltava_config::{DISKLESS_ENABLE, is_true};
-use vltava_log::reference::{Needs, ObjectId};
+use vltava_log::reference::{ObjectId, ObjectSet};
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_objects::archive;
@@ -185,7 +185,7 @@ impl Tiering {
             let doomed: Vec<_> = round
                 .unneeded
                 .intersection(&before.unneeded)
-                .map(|object| diskless.path_of(*object))
+                .map(|object| diskless.object_path(*object))
                 .collect();
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
             round.unneeded.retain(|object| !before.unneeded.contains(object));
@@ -197,7 +197,7 @@ impl Tiering {
     /// Adds the objects that any broker's logs refer to to the ledger, and returns it. So a broker
     /// with a new disk learns its earlier runs, and all learn those of a broker that may never come
     /// back.
-    async fn cover_referred(&self, needs: &Needs, own_run: Uuid) -> Result<Ledger, String> {
+    async fn cover_referred(&self, needs: &ObjectSet, own_run: Uuid) -> Result<Ledger, String> {
         let referred: Vec<_> = needs.newest().filter(|object| object.run != own_run).collect();
         self.change_ledger(move |ledger| {
             for object in referred {
@@ -226,7 +226,7 @@ impl Tiering {
         // An operator may have declared that all objects of a run belong to this cluster.
         let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
         let names = self.tier().storage.list_shared(folder).await?.objects;
-        if names.is_empty() && !self.tier().diskless.path_of(unsettled).starts_with(folder) {
+        if names.is_empty() && !self.tier().diskless.object_path(unsettled).starts_with(folder) {
             // Remove an empty folder that takes no more uploads, or each sweep would list it again.
             // After a failure the next sweep tries again.
             drop(self.tier().storage.remove_shared_folder(folder).await);
@@ -330,15 +330,17 @@ impl Tiering {
         let names = self.tier().storage.list_shared(&parent).await?.folders;
         Ok(names
             .iter()
-            .filter_map(|name| Some((format!("{parent}/{name}"), ObjectId::of_folder(node, name)?)))
+            .filter_map(|name| {
+                Some((format!("{parent}/{name}"), ObjectId::parse_folder(node, name)?))
+            })
             .collect())
     }
 }
 
 /// The objects needed by the reports that have changed since they were last read. An unchanged one may be from a later
 /// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that later wrote it.
-fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> Needs {
-    let mut needs = Needs::default();
+fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> ObjectSet {
+    let mut needs = ObjectSet::default();
     for (node, report) in reports {
         if stamps.insert(*node, report.stamp).is_some_and(|before| before != report.stamp) {
             needs.join(&report.needs);

@@ -20,7 +20,8 @@ impl Tiering {
     /// Applies remote retention once to a partition that this node leads: moves the log start, and
     /// deletes the remote segments before it. Then sweeps up orphaned objects, and rewraps keys.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
-        let Some((view, copies)) = replica.open_view().zip(self.tier().copies(&replica.id)) else {
+        let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
+        else {
             return Ok(());
         };
         let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
@@ -166,7 +167,7 @@ impl Tiering {
             }
         };
 
-        let Some(copies) = self.tier().copies(&id) else { return };
+        let Some(copies) = self.tier().segments(&id) else { return };
         // Only objects that have not changed for two intervals count, so no upload is still at
         // work.
         let before = self.confirmed_time().saturating_sub(every_ms.saturating_mul(2));

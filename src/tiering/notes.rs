@@ -13,7 +13,7 @@ use crate::machine::ledger::Ledger;
 use crate::strays::Strays;
 use crate::{Tiering, duration};
 use vltava_log::files::{Durability, Files, remove_if_there, replace, spare_unreadable};
-use vltava_log::reference::Needs;
+use vltava_log::reference::ObjectSet;
 use vltava_objects::archive::{Archive, SegmentKey};
 use vltava_protocol::types::{Millis, TopicIdPartition};
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState};
@@ -146,7 +146,7 @@ impl Tiering {
     }
 
     /// The shared objects that stray logs, which were set aside, still need.
-    pub(super) async fn needs_of_strays(&self) -> Result<Needs, String> {
+    pub(super) async fn needs_of_strays(&self) -> Result<ObjectSet, String> {
         let notes = self.node.notes.clone();
         let table = self.node.table.clone();
         let reading = spawn_blocking(move || {
@@ -231,7 +231,7 @@ impl Tiering {
         copy.take_if(|key| {
             let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
             self.tier()
-                .copies(&id)
+                .segments(&id)
                 .is_none_or(|copies| copies.get(key.id).filter(is_finished).is_none())
         });
 
@@ -240,7 +240,7 @@ impl Tiering {
         if copy.is_none() {
             let mut candidates = Vec::new();
             for replica in replicas.iter().filter(|replica| replica.is_tiered()) {
-                let copies = self.tier().copies(&replica.id)?;
+                let copies = self.tier().segments(&replica.id)?;
                 let best = copies.iter().filter(is_finished).max_by_key(|copy| rank(copy));
                 candidates.extend(best.map(|best| (rank(best), copies.key(best))));
             }

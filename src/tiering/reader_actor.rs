@@ -422,7 +422,7 @@ fn needed_partitions(
         .map(|(number, _)| number)
         .collect();
 
-    for (name, settings) in image.configs.of_kind(ResourceType::TOPIC) {
+    for (name, settings) in image.configs.resources(ResourceType::TOPIC) {
         let Some(topic) = image.topics.by_name(name) else { continue };
         let is_set = |key: &str| {
             settings.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
@@ -434,7 +434,7 @@ fn needed_partitions(
 
         for (id, partition) in topic.registrations() {
             if partition.is_replica(node_id) {
-                numbers.insert(tiering.tier().catalog_of(&id));
+                numbers.insert(tiering.tier().metadata_partition(&id));
             }
         }
     }

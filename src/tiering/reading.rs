@@ -110,22 +110,28 @@ pub(super) struct Decoded {
 pub(super) fn decode(bytes: &[u8]) -> Decoded {
     let mut records = Vec::new();
     let mut next_offset = 0;
-    let stopped = internal_topic::each_record(bytes, &mut next_offset, UNPACKED_MAX, |record| {
-        let offset = record.offset;
-        match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default())) {
-            Ok(record) => records.push((offset, record)),
-            // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
-            Err(DecodeError::Version(version)) => {
-                let why =
-                    format!("the record at offset {offset} has the unknown version {version}");
-                return ControlFlow::Break(why);
+    let stopped = internal_topic::for_each_record(
+        bytes,
+        &mut next_offset,
+        UNPACKED_MAX,
+        |record| {
+            let offset = record.offset;
+            match RemoteLogRecord::decode(Bytes::copy_from_slice(record.value.unwrap_or_default()))
+            {
+                Ok(record) => records.push((offset, record)),
+                // Do not skip this record: a remote segment would seem lost, and the log start would pass it.
+                Err(DecodeError::Version(version)) => {
+                    let why =
+                        format!("the record at offset {offset} has the unknown version {version}");
+                    return ControlFlow::Break(why);
+                }
+                Err(error) => {
+                    tracing::debug!(offset, %error, "skipped a record that is not remote log metadata")
+                }
             }
-            Err(error) => {
-                tracing::debug!(offset, %error, "skipped a record that is not remote log metadata")
-            }
-        }
-        ControlFlow::Continue(())
-    });
+            ControlFlow::Continue(())
+        },
+    );
     Decoded { records, next_offset, error: stopped.unwrap_or_else(|error| Some(error.to_string())) }
 }
 

@@ -42,7 +42,7 @@ impl Tiering {
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
         let (Some(master), Some(copies)) =
-            (wanted_master(replica), self.tier().copies(&replica.id))
+            (wanted_master(replica), self.tier().segments(&replica.id))
         else {
             return Ok(());
         };
@@ -115,7 +115,7 @@ impl Tiering {
     pub(super) fn keys_note(&self) -> Option<String> {
         let mut lines = BTreeSet::new();
         for replica in self.node.table.all().iter().filter(|replica| replica.is_tiered()) {
-            let copies = self.tier().copies(&replica.id)?;
+            let copies = self.tier().segments(&replica.id)?;
             let masters: BTreeSet<_> = copies.iter().flat_map(masters_of).collect();
             lines.extend(masters.iter().map(|name| format!("copies {} {name}\n", replica.name)));
         }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Tiering;
 use crate::machine::census::{Assigned, Report};
-use vltava_log::reference::{Needs, ObjectId};
+use vltava_log::reference::{ObjectId, ObjectSet};
 use vltava_metadata::Image;
 use vltava_objects::archive;
 use vltava_protocol::error::Error;
@@ -173,7 +173,7 @@ pub(super) fn not_deleted(why: &str) -> String {
 
 /// Returns a replica's leader epoch and high watermark, and the shared objects that its segments
 /// refer to. `None` if the log cannot be read, or the epoch has changed meanwhile.
-async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
+async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), ObjectSet)> {
     // Read the log's state in the partition's actor, so that no append of an earlier epoch is in progress.
     let state = replica.with_log(|log| {
         (log.view().leader_epoch(), log.view().high_watermark(), log.view().segments())
@@ -182,12 +182,12 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
 
     // A deliberate bug, which the simulator must find: the last segment is overlooked.
     let skipped = usize::from(faults::is_planted("needed-object-swept"));
-    let reading = spawn_blocking(move || -> Result<Needs, Error> {
+    let reading = spawn_blocking(move || -> Result<ObjectSet, Error> {
         // The objects of deleted segments may go after this report, so those segments must never come back.
         if let Some(first) = segments.first() {
             first.sync_directory()?;
         }
-        let mut needs = Needs::default();
+        let mut needs = ObjectSet::default();
         for segment in segments.iter().rev().skip(skipped) {
             segment.add_needs(&mut needs)?;
         }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use vltava_log::files::Files;
 use vltava_log::kept::Kind;
 use vltava_log::names::{self, Directory};
-use vltava_log::reference::{Needs, Reference};
+use vltava_log::reference::{ObjectSet, Reference};
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition};
 use vltava_protocol::wire::records::split;
 
@@ -22,7 +22,7 @@ const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 /// The shared objects that each stray directory refers to, cached because these directories never change.
 #[derive(Default)]
-pub(super) struct Strays(BTreeMap<PathBuf, Needs>);
+pub(super) struct Strays(BTreeMap<PathBuf, ObjectSet>);
 
 impl Strays {
     /// Returns the shared objects that the stray logs and the folders of cut records in the log
@@ -35,7 +35,7 @@ impl Strays {
         files: &dyn Files,
         dirs: &[PathBuf],
         is_diskless: impl Fn(&TopicPartition) -> Option<bool>,
-    ) -> Result<Needs, String> {
+    ) -> Result<ObjectSet, String> {
         let mut present = find_set_aside(files, dirs, is_diskless)?;
         // Update the cache: forget the directories that are gone, and read the new ones.
         self.0.retain(|path, _| present.contains(path));
@@ -54,7 +54,7 @@ impl Strays {
             self.0.insert(path, needs);
         }
 
-        let mut total = Needs::default();
+        let mut total = ObjectSet::default();
         for needs in self.0.values() {
             total.join(needs);
         }
@@ -104,15 +104,15 @@ fn find_set_aside(
 }
 
 /// The shared objects that the segments in `dir` refer to. Damaged references are skipped.
-fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<Needs> {
-    let mut needs = Needs::default();
+fn needs_in(files: &dyn Files, dir: &Path) -> io::Result<ObjectSet> {
+    let mut needs = ObjectSet::default();
     let mut entries = files.list(dir)?;
     entries.sort();
     for entry in entries.iter().filter(|entry| entry.name.ends_with(names::LOG)) {
         let path = dir.join(&entry.name);
         if files.len(&path)? <= SEGMENT_BYTES_MAX {
             for batch in split(&files.read(&path)?).map_while(Result::ok) {
-                if let Ok(Some(reference)) = Reference::of(&batch) {
+                if let Ok(Some(reference)) = Reference::parse(&batch) {
                     needs.add(reference.object);
                 }
             }

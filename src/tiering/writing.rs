@@ -63,7 +63,7 @@ impl Tiering {
     /// the records may or may not be there.
     async fn write(&self, id: TopicIdPartition, records: &[RemoteLogRecord]) -> Result<(), String> {
         // The partition of `__remote_log_metadata` that has the records of `id`.
-        let number = self.tier().catalog_of(&id);
+        let number = self.tier().metadata_partition(&id);
         let mut batch = BatchBuilder::new();
         for record in records {
             let value = record.encode(0).map_err(|error| error.to_string())?;

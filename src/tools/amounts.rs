@@ -15,7 +15,7 @@ pub(crate) fn convert_option(placeholder: Option<&str>, text: String) -> String 
 }
 
 /// Converts the value of the setting `name`. The name gives the unit.
-pub fn of_setting(name: &str, text: String) -> String {
+pub fn convert_setting(name: &str, text: String) -> String {
     let placeholder = match name {
         _ if name.ends_with(".ms") => Some("MS"),
         _ if name.ends_with(".seconds") => Some("SECONDS"),
@@ -42,7 +42,7 @@ mod tests {
             ("leader.imbalance.check.interval.seconds", "5m", "300"),
             ("ssl.key.password", "7d", "7d"),
         ] {
-            assert_eq!(of_setting(name, typed.to_owned()), value, "{name}");
+            assert_eq!(convert_setting(name, typed.to_owned()), value, "{name}");
         }
     }
 }

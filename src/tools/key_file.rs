@@ -31,7 +31,7 @@ pub fn open(
     settings: impl FnOnce() -> Result<Settings, String>,
 ) -> Result<Arc<KeyFile>, String> {
     let file = Arc::new(KeyFile::open(Path::new(path))?);
-    let keys = MasterKeys::of(file.clone());
+    let keys = MasterKeys::new(file.clone());
     let wrapped = keys.wrapped();
     if !wrapped.is_empty() {
         let texts: Vec<_> = wrapped.iter().map(|key| key.text.clone()).collect();

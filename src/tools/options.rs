@@ -270,7 +270,7 @@ impl Given {
     }
 
     /// Fails unless exactly one of two options was given.
-    pub fn one_of(&self, [first, second]: [&str; 2]) -> Result<(), Stop> {
+    pub fn require_either(&self, [first, second]: [&str; 2]) -> Result<(), Stop> {
         if self.has(first) != self.has(second) {
             return Ok(());
         }

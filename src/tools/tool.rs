@@ -66,7 +66,7 @@ pub async fn interrupted() -> i32 {
 /// As [`interrupted`], but also returns on SIGHUP, unless `nohup` has started the tool. The tool can
 /// then send its pending records and offsets. SIGHUP may come twice, so while a tool finishes it
 /// should wait only for [`interrupted`].
-pub async fn told_to_end() -> i32 {
+pub async fn interrupted_or_hung_up() -> i32 {
     use tokio::signal::unix::{SignalKind, signal};
     const SIGHUP: i32 = 129;
     if vltava_runtime::system::system().ignores_hangup() != Some(false) {
@@ -166,7 +166,7 @@ pub fn properties_given(
     let mut properties = Vec::new();
     for file in files {
         if let Some(path) = given.value(file)? {
-            properties.extend(properties_of(path)?);
+            properties.extend(read_properties(path)?);
         }
     }
     for option in options {
@@ -181,7 +181,7 @@ pub fn outcome(outcome: Result<(), Stop>, usage: &Usage) -> i32 {
 }
 
 /// The properties of a file, as `--command-config` names it.
-pub fn properties_of(path: &str) -> Result<Properties, Exception> {
+pub fn read_properties(path: &str) -> Result<Properties, Exception> {
     parse_properties(&user_file::read(path)?).map_err(Exception::plain)
 }
 
@@ -231,9 +231,9 @@ pub fn admin(
     is_controllers: bool,
     file: Option<&str>,
 ) -> Result<Cluster, Exception> {
-    let properties = file.map(properties_of).transpose()?.unwrap_or_default();
+    let properties = file.map(read_properties).transpose()?.unwrap_or_default();
     let cluster = cluster(bootstrap, &properties, "adminclient-1")?;
-    Ok(if is_controllers { cluster.of_controllers() } else { cluster })
+    Ok(if is_controllers { cluster.for_controllers() } else { cluster })
 }
 
 /// The cluster behind `bootstrap`, for an admin client with these properties.
@@ -263,7 +263,7 @@ impl IncludeList {
 
     /// As [`IncludeList::new`], for a command that deletes: in a list of plain names, a dot matches
     /// only a dot.
-    pub fn of_names(text: &str) -> Result<Self, Exception> {
+    pub fn for_deletion(text: &str) -> Result<Self, Exception> {
         let text = Self::expression(text);
         let literal = |part: &str| {
             let is_plain = part
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_plain_name_is_no_pattern_in_a_command_that_destroys() {
-        let hits = |text| IncludeList::of_names(text).unwrap().includes("shop-orders").unwrap();
+        let hits = |text| IncludeList::for_deletion(text).unwrap().includes("shop-orders").unwrap();
         assert_eq!(["shop.orders", "a.b,shop-orders", "shop.*"].map(hits), [false, true, true]);
     }
 

@@ -22,11 +22,11 @@ const SKEW_MS: Millis = 60_000;
 
 /// Stores the outcomes of transactions for `vltava undo`, without blocking. The first argument is
 /// any transactional id of the shard.
-pub type Keep = Arc<dyn Fn(&str, Vec<Outcome>) + Send + Sync>;
+pub type OutcomeSink = Arc<dyn Fn(&str, Vec<Outcome>) + Send + Sync>;
 
 impl TransactionMachine {
     /// Sets the receiver of outcomes.
-    pub fn with_keeper(mut self, keep: Keep) -> Self {
+    pub fn with_outcome_sink(mut self, keep: OutcomeSink) -> Self {
         self.keep = Some(keep);
         self
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tracing::{debug, error, info};
 
-use crate::deleted_topics::Keep;
+use crate::deleted_topics::OutcomeSink;
 use crate::records::{self, Entry};
 use crate::request::{TransactionReply, TransactionRequest};
 use crate::settings::Settings;
@@ -61,7 +61,7 @@ pub struct TransactionMachine {
     /// Whether a switch keeps transactions from beginning.
     pub(super) is_held_for_switch: bool,
     pub(super) image: Arc<Image>,
-    pub(super) keep: Option<Keep>,
+    pub(super) keep: Option<OutcomeSink>,
 }
 
 impl TransactionMachine {

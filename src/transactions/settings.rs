@@ -23,7 +23,7 @@ pub struct Settings {
 
 impl Settings {
     /// The settings in a node's configuration.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         let abort = config.transaction_abort_timed_out_transaction_cleanup_interval_ms();
         let expire = config.transaction_remove_expired_transaction_cleanup_interval_ms();
         Self {

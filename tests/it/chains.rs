@@ -28,7 +28,7 @@ impl Dice {
     }
 
     fn pick<T: Clone>(&mut self, all: &[T]) -> T {
-        self.0.one(all).clone()
+        self.0.choose(all).clone()
     }
 
     fn company(&mut self) -> DistinguishedName {

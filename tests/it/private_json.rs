@@ -9,7 +9,7 @@ use vltava_protocol::json::{Unreadable, decode, decode_all, encode, has_all, sea
 use vltava_protocol::json_types::decode_as_each;
 use vltava_protocol::log_ends::{Inherited, LogEnd};
 use vltava_protocol::types::Uuid;
-use vltava_protocol::undo::{Note, Position};
+use vltava_protocol::undo::{Position, UndoManifest};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, TopicRecord};
 use vltava_testing::json::{check_json, json_samples};
@@ -86,13 +86,17 @@ fn each_field_and_variant_is_in_a_sample() {
 #[test]
 fn each_flipped_bit_of_a_note_shows_and_earlier_releases_skip_its_checksum() {
     for json in samples("undo-note") {
-        let note: Note = unseal(json.as_bytes()).unwrap();
+        let note: UndoManifest = unseal(json.as_bytes()).unwrap();
         let sealed = seal(&note).into_bytes();
         assert_eq!([unseal(&sealed), decode(&sealed)], [Ok(note.clone()), Ok(note)]);
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(unseal::<Note>(&damaged).is_err(), "{}", String::from_utf8_lossy(&damaged));
+            assert!(
+                unseal::<UndoManifest>(&damaged).is_err(),
+                "{}",
+                String::from_utf8_lossy(&damaged)
+            );
         }
     }
 }
@@ -110,7 +114,7 @@ fn inherited_records_keep_the_tagged_field_of_0_3_0() {
     let bytes = [0, 0, 0, 7, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 1, 2];
     let mut tags = UnknownTags::default();
     tags.push(30_396, &bytes);
-    let inherited = Inherited::of(&tags).unwrap();
+    let inherited = Inherited::from_tags(&tags).unwrap();
     assert_eq!((inherited.leader_epoch, inherited.end), (7, LogEnd { epoch: 5, offset: 258 }));
     assert!(inherited.to_tags().get(30_396).unwrap().starts_with(&bytes));
 }

@@ -36,7 +36,7 @@ pub(super) struct Seen {
 /// Adds the version, the settings and the monitoring pages of each broker or controller of `cluster`
 /// that is not in `seen` yet.
 pub(super) async fn gather(report: &mut Report, cluster: &mut Cluster, seen: &mut Seen) {
-    let description = if cluster.is_of_controllers() {
+    let description = if cluster.is_for_controllers() {
         let wants_controllers = true;
         let wants_fenced = false;
         report.get("the controllers", cluster.describe(wants_controllers, wants_fenced)).await
@@ -137,7 +137,7 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
     let listener = settings
         .iter()
         .find(|setting| setting.name == status::KEY)
-        .and_then(|setting| Address::of_http(setting.value.as_ref()?));
+        .and_then(|setting| Address::parse_http(setting.value.as_ref()?));
     let Address { host, port, .. } =
         listener.ok_or_else(|| format!("it has no {}", status::KEY))?;
     let host = if matches!(host, "" | "0.0.0.0" | "::") { &node.host } else { host };
@@ -183,7 +183,7 @@ pub(super) async fn monitoring(report: &mut Report, name: &str, address: Result<
 
 /// Adds the settings in a `server.properties`, without its comments. References to secrets are not followed.
 pub(super) fn file(report: &mut Report, number: usize, path: &str) {
-    match tool::properties_of(path) {
+    match tool::read_properties(path) {
         Ok(properties) => {
             let settings = properties
                 .iter()

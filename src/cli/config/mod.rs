@@ -162,7 +162,8 @@ fn check_safety_settings(config: &Config, findings: &mut Findings) {
     let stored = vltava_own_tools::stored_image(&config.metadata_log_dir()).unwrap_or_default();
     let cluster_settings = stored.configs.get(ResourceType::BROKER, "").map(|settings| &**settings);
     let config = config.with_overlay(Overlay::new(cluster_settings, None));
-    for problem in safety::replaced(&config).into_iter().chain(safety::of_other_role(&config)) {
+    for problem in safety::replaced(&config).into_iter().chain(safety::find_for_other_role(&config))
+    {
         findings.warning(problem.cause, problem.remedy);
     }
 }

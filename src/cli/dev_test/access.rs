@@ -25,7 +25,7 @@ pub(super) const LOGINS: [&str; 5] = [
 
 /// Refuses overrides with which nobody would log in by SCRAM.
 pub(super) fn check_logins(config: &Config) -> Result<(), Error> {
-    let mechanisms = config.of_listener(CLIENTS, None, "sasl.enabled.mechanisms");
+    let mechanisms = config.listener_setting(CLIENTS, None, "sasl.enabled.mechanisms");
     let has_sasl = config.security_protocol(CLIENTS).is_some_and(|protocol| protocol.has_sasl());
     if has_sasl && mechanisms.is_some_and(|names| names.contains("SCRAM-")) {
         return Ok(());

@@ -72,7 +72,7 @@ pub(super) fn run(options: &Options) -> i32 {
     tool::run(async {
         tokio::select! {
             biased;
-            _ = tool::told_to_end() => 0,
+            _ = tool::interrupted_or_hung_up() => 0,
             code = serve(options) => code,
         }
     })

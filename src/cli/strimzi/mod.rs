@@ -98,7 +98,7 @@ pub(super) fn read_object(
 ) -> Result<BTreeMap<String, Vec<u8>>, String> {
     // `takeover check` goes on after an error, and must not wait for the API server at each reference.
     static HAS_FAILED: AtomicBool = AtomicBool::new(false);
-    let api = Api::of_pod(variables)?;
+    let api = Api::for_pod(variables)?;
     let api = if HAS_FAILED.load(Ordering::Relaxed) { api.without_retries() } else { api };
 
     let (namespace, name) = match path.split_once('/') {

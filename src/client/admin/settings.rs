@@ -95,7 +95,7 @@ pub async fn values(
 }
 
 /// The values of some settings of many topics. A topic that is missing, or hidden from the user, has none.
-pub async fn of_topics(
+pub async fn topic_values(
     cluster: &mut Cluster,
     topics: impl IntoIterator<Item = impl ToString>,
     keys: &[&str],
@@ -172,7 +172,7 @@ pub async fn ask<R: Request>(
     name: &str,
     request: &R,
 ) -> Result<R::Response, ClientError> {
-    let is_controller = cluster.is_of_controllers();
+    let is_controller = cluster.is_for_controllers();
     let needs_named_node = kind == LOGGERS
         || (kind == BROKER && (!is_controller || R::KEY == ApiKey::DescribeConfigs));
     let id = match name.parse() {

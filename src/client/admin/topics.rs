@@ -34,7 +34,7 @@ pub async fn names(cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
 /// Metadata normally leaves out the topics that the user may not describe. Here these *hidden* topics
 /// are listed too, each with an authorization error ([`is_hidden`]), provided that the user may
 /// describe the cluster.
-pub async fn whole(cluster: &mut Cluster) -> Result<MetadataResponse, ClientError> {
+pub async fn metadata_with_hidden(cluster: &mut Cluster) -> Result<MetadataResponse, ClientError> {
     let mut request =
         MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     // Vltava lists them if this tagged field is present, and confirms that with the same field.

@@ -29,7 +29,7 @@ pub fn producers_request(partitions: &[TopicPartition]) -> DescribeProducersRequ
 
 /// Finds the transactions of these producer ids, by asking every broker. Returns each with the id of
 /// its coordinator, by producer id. Those that the user may not describe are missing.
-pub async fn of_producers(
+pub async fn find_by_producer_ids(
     cluster: &mut Cluster,
     producer_id_filters: Vec<i64>,
 ) -> Result<BTreeMap<i64, (NodeId, TransactionState)>, ClientError> {

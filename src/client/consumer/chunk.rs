@@ -18,7 +18,7 @@ const UNPACKED_BYTES_MAX: usize = 1 << 30;
 #[derive(Clone, Debug)]
 pub struct Chunk {
     /// The partition.
-    pub place: TopicPartition,
+    pub partition: TopicPartition,
     /// The fetch offset. The broker may send earlier records of the same batch.
     pub position: Offset,
     pub(super) bytes: Bytes,
@@ -29,7 +29,7 @@ pub struct Chunk {
 impl Chunk {
     /// The records in `bytes` from `position` on.
     pub fn new(place: TopicPartition, position: Offset, bytes: Bytes) -> Self {
-        Self { place, position, bytes, aborted: None }
+        Self { partition: place, position, bytes, aborted: None }
     }
 
     /// Skips the records of these aborted transactions.

@@ -145,8 +145,9 @@ impl Consumer {
         let chunk = Chunk::new(topic_partition, offset, partition.records.unwrap_or_default());
         let end = chunk.end()?;
         if end > offset {
-            self.positions.insert(chunk.place.clone(), Position::At(end, chunk.epoch_before(end)));
-            self.served.insert(chunk.place.clone(), Instant::now());
+            self.positions
+                .insert(chunk.partition.clone(), Position::At(end, chunk.epoch_before(end)));
+            self.served.insert(chunk.partition.clone(), Instant::now());
             self.buffered_bytes += chunk.size();
             self.buffer.push_back(chunk.without(aborted));
         }

@@ -115,7 +115,7 @@ impl Consumer {
 
     /// Records that the caller has consumed everything of `chunk` before `next`.
     pub fn mark_consumed(&mut self, chunk: &Chunk, next: Offset) {
-        self.consumed.insert(chunk.place.clone(), (next, chunk.epoch_before(next)));
+        self.consumed.insert(chunk.partition.clone(), (next, chunk.epoch_before(next)));
     }
 
     /// The positions that a commit sends.

@@ -39,7 +39,7 @@ impl Consumer {
         if !self.positions.contains_key(partition) {
             return false;
         }
-        self.buffer.retain(|chunk| chunk.place != *partition);
+        self.buffer.retain(|chunk| chunk.partition != *partition);
         self.buffered_bytes = self.buffer.iter().map(Chunk::size).sum();
         self.seek(partition.clone(), start.into());
         true

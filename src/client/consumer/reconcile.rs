@@ -40,7 +40,7 @@ impl Consumer {
         self.fetches = JoinSet::new();
         self.fetching.clear();
 
-        self.buffer.retain(|chunk| !revoked.contains(&chunk.place));
+        self.buffer.retain(|chunk| !revoked.contains(&chunk.partition));
         self.buffered_bytes = self.buffer.iter().map(|chunk| chunk.size()).sum();
         for partition in &revoked {
             self.positions.remove(partition);

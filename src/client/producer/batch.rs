@@ -401,7 +401,8 @@ mod tests {
     #[test]
     fn sequences_start_again_after_lost_records() {
         let mut queue = queue(&[3, 2, 1]);
-        let (_, (mut next, _)) = (take(&mut queue), take(&mut queue));
+        take(&mut queue);
+        let (mut next, _) = take(&mut queue);
         next.out_of_order = true;
         queue.completed();
         queue.return_batch([next]);

@@ -37,7 +37,7 @@ fn check_inter_broker_login(config: &Config) -> Checked {
     let listener = config.inter_broker_listener_name();
     let has_sasl = config.security_protocol(&listener).is_some_and(|protocol| protocol.has_sasl());
     let enabled =
-        config.of_listener(&listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
+        config.listener_setting(&listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
     let mechanism = config.sasl_mechanism_inter_broker_protocol();
     require(
         !config.is_broker() || !has_sasl || list_items(&enabled).any(|name| name == mechanism),

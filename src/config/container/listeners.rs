@@ -32,7 +32,7 @@ pub(super) fn derive_from_advertised(settings: &mut Map) {
     }
 
     let mut listeners: Vec<_> = list_items(advertised)
-        .filter_map(Address::of_listener)
+        .filter_map(Address::parse_listener)
         .map(|address| (address.protocol.to_owned(), address.port))
         .collect();
     if value_or_empty(settings, "process.roles").contains("controller") {

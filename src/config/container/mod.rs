@@ -50,7 +50,7 @@ impl Image {
     }
 
     /// Guesses from the variables which image they were written for.
-    pub fn of(variables: &Map) -> Self {
+    pub fn guess(variables: &Map) -> Self {
         let has_bitnami_variable = variables.keys().any(|name| {
             name.starts_with("KAFKA_CFG_")
                 || matches!(&**name, "KAFKA_KRAFT_CLUSTER_ID" | "ALLOW_PLAINTEXT_LISTENER")
@@ -68,7 +68,7 @@ impl Image {
     }
 
     /// The image's configuration folder, which holds the generated properties file.
-    pub const fn own_folder(self) -> &'static str {
+    pub const fn config_folder(self) -> &'static str {
         match self {
             Self::Apache => "/opt/kafka/config",
             Self::Confluent => "/etc/kafka",
@@ -256,7 +256,7 @@ fn bitnami_mounted_folder(variables: &Map) -> &str {
 
 /// `bitnami/kafka` takes its users from `kafka_jaas.conf`, if there is such a file.
 fn find_jaas_file(variables: &Map, settings: &mut Map, read: Read<'_>) {
-    let folders = [bitnami_mounted_folder(variables), Image::Bitnami.own_folder()];
+    let folders = [bitnami_mounted_folder(variables), Image::Bitnami.config_folder()];
     let mut paths = folders.into_iter().map(|folder| format!("{folder}/kafka_jaas.conf"));
     if let Some(path) = paths.find(|path| read(path).is_some()) {
         settings.insert(JAAS_FILE.to_owned(), path);

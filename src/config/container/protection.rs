@@ -93,7 +93,7 @@ fn add_bitnami_certificates(
 ) -> Result<(), String> {
     let is_pem = non_empty(variables, "KAFKA_TLS_TYPE").is_some_and(|kind| kind == "PEM");
     let ending = if is_pem { "pem" } else { "jks" };
-    let folders = [Image::Bitnami.own_folder(), super::bitnami_mounted_folder(variables)]
+    let folders = [Image::Bitnami.config_folder(), super::bitnami_mounted_folder(variables)]
         .map(|folder| format!("{folder}/certs"));
     let [_, mounted_folder] = &folders;
     let missing =

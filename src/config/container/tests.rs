@@ -98,7 +98,7 @@ fn each_environment_gives_the_same_settings_as_in_its_image() {
 
 #[test]
 fn an_image_is_known_by_its_variables() {
-    let of = |name: &str| Image::of(&Map::from([(name.to_owned(), String::new())]));
+    let of = |name: &str| Image::guess(&Map::from([(name.to_owned(), String::new())]));
     assert_eq!(of("KAFKA_NODE_ID"), Image::Apache);
     assert_eq!(of("KAFKA_CFG_NODE_ID"), Image::Bitnami);
 }

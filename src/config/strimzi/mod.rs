@@ -91,7 +91,7 @@ impl Config {
     /// Returns the host and the port of `strimzi.agent.listener`, if it is set. An empty host means
     /// every address.
     pub fn strimzi_agent_listener(&self) -> Option<(&str, u16)> {
-        Address::of_http(self.strimzi_agent_listener_text())
+        Address::parse_http(self.strimzi_agent_listener_text())
             .map(|address| (address.host, address.port))
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn describe_records(image: &Image, records: &[VersionedRecord]) -> Ve
                 "created the topic, with {} of {replicas}",
                 counted(partitions.len(), "partition")
             );
-            events.push(Kind::Topic.event(text).of_topic(&topic.name));
+            events.push(Kind::Topic.event(text).with_topic(&topic.name));
         }
     }
 
@@ -50,7 +50,7 @@ pub(super) fn describe_records(image: &Image, records: &[VersionedRecord]) -> Ve
         let Some(topic) = image.topics.by_id(id) else { continue };
         let before = topic.partitions.len();
         let text = format!("raised the partitions from {before} to {}", before + added.len());
-        events.push(Kind::Topic.event(text).of_topic(&topic.name));
+        events.push(Kind::Topic.event(text).with_topic(&topic.name));
     }
     events
 }
@@ -60,7 +60,7 @@ fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
     use MetadataRecord as Record;
     Some(match record {
         Record::RemoveTopic(record) => {
-            Kind::Topic.event("deleted the topic").of_topic(image.topics.name(record.topic_id)?)
+            Kind::Topic.event("deleted the topic").with_topic(image.topics.name(record.topic_id)?)
         }
         Record::Config(record) => settings::describe_config(image, record)?,
         Record::ClientQuota(record) => settings::describe_quota(image, record)?,
@@ -111,5 +111,5 @@ fn password_event(verb: &str, mechanism: i8, user: &str) -> Event {
 }
 
 fn unregistration_event(role: &str, id: NodeId) -> Event {
-    Kind::Cluster.event(format!("unregistered {role} {id}")).of_node(id)
+    Kind::Cluster.event(format!("unregistered {role} {id}")).with_node(id)
 }

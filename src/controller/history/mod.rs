@@ -141,7 +141,7 @@ fn cause_from_request(request: &ControllerRequest, context: &RequestContext) -> 
                 },
             )
         }
-        _ => return Cause::Asked(context.is_of_client.then(|| context.principal.to_string())),
+        _ => return Cause::Asked(context.is_from_client.then(|| context.principal.to_string())),
     };
     Cause::Other(format!("broker {id} {what}"))
 }
@@ -165,5 +165,5 @@ pub(crate) fn activation(id: NodeId, before: Option<NodeId>) -> Event {
     let why =
         before.map(|other| format!(", because controller {other} had stopped or did not answer"));
     let text = format!("controller {id} became the active one{}", why.unwrap_or_default());
-    Kind::Controller.event(text).of_node(id).of_node(before.unwrap_or(id))
+    Kind::Controller.event(text).with_node(id).with_node(before.unwrap_or(id))
 }

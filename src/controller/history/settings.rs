@@ -1,7 +1,7 @@
 //! Describes changes of settings, quotas and mirrors for the cluster's history, a log for
 //! operators, with their old and new values. It shows no value that DescribeConfigs hides. Pure.
 
-use vltava_config::describe::is_secret_of_broker;
+use vltava_config::describe::is_broker_secret;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::quotas::QuotaEntity;
 use vltava_metadata::{Image, own_settings};
@@ -11,7 +11,7 @@ use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::Switch;
-use vltava_protocol::undo::{self, Act};
+use vltava_protocol::undo::{self, DestructiveChange};
 use vltava_protocol::wire::stored::metadata::{ClientQuotaRecord, ConfigRecord};
 
 /// For the parameter `is_secret` of [`describe_change`].
@@ -39,14 +39,18 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
         _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
             return None;
         }
-        (ResourceType::TOPIC, _) => describe_change(name, "", values, NOT_SECRET)?.of_topic(owner),
-        (ResourceType::GROUP, _) => describe_change(name, "", values, NOT_SECRET)?.of_group(owner),
+        (ResourceType::TOPIC, _) => {
+            describe_change(name, "", values, NOT_SECRET)?.with_topic(owner)
+        }
+        (ResourceType::GROUP, _) => {
+            describe_change(name, "", values, NOT_SECRET)?.with_group(owner)
+        }
         (ResourceType::BROKER, Ok(id)) => {
-            describe_change(name, &format!(" of node {id}"), values, is_secret_of_broker(name))?
-                .of_node(id)
+            describe_change(name, &format!(" of node {id}"), values, is_broker_secret(name))?
+                .with_node(id)
         }
         (ResourceType::BROKER, _) => {
-            describe_change(name, " of all brokers", values, is_secret_of_broker(name))?
+            describe_change(name, " of all brokers", values, is_broker_secret(name))?
         }
         _ => describe_change(
             name,
@@ -72,9 +76,11 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
     if name.starts_with(UNDO)
         && let [None, Some(act)] = &values
     {
-        let undo::Change::Restored(topic, _) = decode::<Act>(act).ok()?.change else { return None };
+        let undo::Change::Restored(topic, _) = decode::<DestructiveChange>(act).ok()?.change else {
+            return None;
+        };
         return Some(
-            Kind::Data.event("gave the topic the records that undo had kept").of_topic(&topic),
+            Kind::Data.event("gave the topic the records that undo had kept").with_topic(&topic),
         );
     }
 
@@ -96,12 +102,12 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
         ("fence", id) => {
             let text =
                 if values[1].is_some() { "fenced the topic" } else { "ended the topic's fence" };
-            Some(Kind::Data.event(text).of_topic(image.topics.name(id.parse().ok()?)?))
+            Some(Kind::Data.event(text).with_topic(image.topics.name(id.parse().ok()?)?))
         }
         ("topic", id) => {
-            let phases = values.map(|state| Some(Phase::of(&state?)?.name().to_owned()));
+            let phases = values.map(|state| Some(Phase::decode(&state?)?.name().to_owned()));
             let event = describe_change("the state of the mirror", "", phases, NOT_SECRET)?;
-            Some(event.of_topic(image.topics.name(id.parse().ok()?)?))
+            Some(event.with_topic(image.topics.name(id.parse().ok()?)?))
         }
         _ => None,
     }

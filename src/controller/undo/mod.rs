@@ -15,7 +15,7 @@ use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::json::encode;
 use vltava_protocol::types::{Millis, TopicId};
 use vltava_protocol::undo::{
-    Account, Act, Change, Limits, Obstacle, Source, Topic, WINDOW, undoes,
+    Account, Change, DestructiveChange, Limits, Obstacle, Source, Topic, WINDOW, undoes,
 };
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
@@ -46,14 +46,15 @@ impl RequestStamp {
         change: Change,
         account: Option<Account>,
     ) -> Option<VersionedRecord> {
-        let act = Act {
+        let act = DestructiveChange {
             time: self.time,
             who: self.who.clone(),
             change,
             undoes: self.undoes.clone(),
             account,
         };
-        let value = encode_if_fits(&act).or_else(|| encode_if_fits(&Act { account: None, ..act }));
+        let value = encode_if_fits(&act)
+            .or_else(|| encode_if_fits(&DestructiveChange { account: None, ..act }));
         if value.is_none() {
             tracing::warn!(key, "an act is too long for the metadata, and cannot be undone");
         }
@@ -71,7 +72,7 @@ impl RequestStamp {
     }
 }
 
-fn encode_if_fits(act: &Act) -> Option<String> {
+fn encode_if_fits(act: &DestructiveChange) -> Option<String> {
     let value = encode(act);
     (value.len() <= VALUE_BYTES_MAX).then_some(value)
 }
@@ -154,7 +155,7 @@ impl Machine {
         // return under another name. Its acts are needed for that, so they count as within the
         // window.
         let displaced = undo::displaced(self.image());
-        let effective_time = |act: Act| match act.change {
+        let effective_time = |act: DestructiveChange| match act.change {
             Change::Topic(Topic { id, .. })
             | Change::Restored(_, Source { namesake: Some(id), .. })
                 if displaced.contains(&id) =>

@@ -15,7 +15,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::json::decode;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, PartitionId, Uuid};
-use vltava_protocol::undo::{Account, Act, Change, Source, Topic};
+use vltava_protocol::undo::{Account, Change, DestructiveChange, Source, Topic};
 use vltava_security::vocabulary::{self, Operation, PermissionType};
 
 /// ACLs that were removed so shortly before a topic count as removed with it. Tools remove them in either order.
@@ -166,7 +166,7 @@ impl Machine {
     /// groups' offsets.
     fn warnings(
         &self,
-        deletion: &Act,
+        deletion: &DestructiveChange,
         former: &Topic,
         new: &str,
         stamp: &RequestStamp,

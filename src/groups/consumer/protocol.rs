@@ -128,7 +128,9 @@ impl Protocol for Consumer {
         let candidates = &mut group.volatile.candidates;
         candidates.retain(|expression, _| regexes.contains_key(expression));
         for names in candidates.values_mut().flatten() {
-            names.extend(image.topics.unlike(&before.topics).map(|topic| topic.name.clone()));
+            names.extend(
+                image.topics.differing_from(&before.topics).map(|topic| topic.name.clone()),
+            );
         }
     }
 

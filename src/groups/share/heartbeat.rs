@@ -105,7 +105,7 @@ impl GroupMachine {
 
         let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
-        let settings = step.settings.share.of_group(&image, group_id);
+        let settings = step.settings.share.with_group_overrides(&image, group_id);
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Share>(group_id)?;
         let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);

@@ -24,7 +24,7 @@ pub struct Outcome {
     /// The epoch of the request.
     pub epoch: i32,
     /// The partitions whose state was initialized.
-    pub begun: Partitions,
+    pub initialized: Partitions,
     /// The partitions whose state was not initialized.
     pub refused: Partitions,
     /// The highest state epoch that has fenced the request. An earlier group of the same name has left such state.
@@ -115,7 +115,7 @@ impl GroupMachine {
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
         // The group may have been deleted while the request was in flight.
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
-        let Outcome { epoch, begun, refused, fenced_by } = outcome;
+        let Outcome { epoch, initialized: begun, refused, fenced_by } = outcome;
         let group_epoch = group.epochs.group;
         // Ignore the answer for partitions that have been asked about again since.
         let initialized = group.volatile.calls.answered(begun, epoch, group_epoch);

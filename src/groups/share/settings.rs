@@ -51,7 +51,7 @@ pub struct ShareSettings {
 
 impl ShareSettings {
     /// The settings in a node's configuration, for groups without their own.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         let common = CommonSettings {
             session_timeout_ms: bounded(
                 config.group_share_session_timeout_ms(),
@@ -95,7 +95,7 @@ impl ShareSettings {
     }
 
     /// These settings with the group's own values, within the broker's limits.
-    pub fn of_group(mut self, image: &Image, group_id: &str) -> Self {
+    pub fn with_group_overrides(mut self, image: &Image, group_id: &str) -> Self {
         let Some(overrides) = image.configs.get(ResourceType::GROUP, group_id) else { return self };
         self.common = self.common.with_group_overrides(GroupKind::Share, image, group_id);
         self.record_lock_duration_ms.read(overrides, "share.record.lock.duration.ms");

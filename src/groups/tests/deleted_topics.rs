@@ -11,7 +11,7 @@ use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, own_settings, undo};
 use vltava_protocol::json::encode;
 use vltava_protocol::types::{OFFSETS_TOPIC, TopicId, Uuid};
-use vltava_protocol::undo::{Act, Change, Topic};
+use vltava_protocol::undo::{Change, DestructiveChange, Topic};
 use vltava_protocol::wire::messages::offset_fetch::OffsetFetchRequestGroup;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 
@@ -73,7 +73,8 @@ fn topics_deleted_while_the_node_was_down_are_recognized_by_id() {
 fn each_later_coordinator_knows_the_offsets_of_a_topic_that_can_return() {
     let topic = Topic { name: "topic".into(), id: id(1), ..Topic::default() };
     let change = Change::Topic(topic);
-    let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
+    let act =
+        DestructiveChange { time: 0, who: String::new(), change, undoes: None, account: None };
     check_receipts(encode(&act));
 }
 
@@ -106,7 +107,8 @@ fn members_leave_a_namesake_that_was_replaced_while_they_had_no_coordinator() {
     let namesake = Some(id(1));
     let source = vltava_protocol::undo::Source { namesake, ..Default::default() };
     let change = Change::Restored("topic".into(), source);
-    let act = Act { time: 0, who: String::new(), change, undoes: None, account: None };
+    let act =
+        DestructiveChange { time: 0, who: String::new(), change, undoes: None, account: None };
     let record = own_settings::record(undo::source_key(id(2)), Some(encode(&act)));
     let mut delta = Delta::new(&cluster(2));
     delta.replay(&MetadataRecord::Config(record)).unwrap();

@@ -38,7 +38,7 @@ impl Clients {
 
     fn pick(&self, group: &str, dice: &mut Random) -> (String, i32) {
         match self.known.get(group) {
-            Some(names) if dice.below(8) > 0 => dice.one(names).clone(),
+            Some(names) if dice.below(8) > 0 => dice.choose(names).clone(),
             _ => (String::new(), dice.below(3) as i32 - 1),
         }
     }
@@ -61,9 +61,9 @@ fn join(group: &str, member: (String, i32), dice: &mut Random) -> GroupRequest {
         session_timeout_ms: 6_000 + dice.below(20_000) as i32,
         rebalance_timeout_ms: 1_000 + dice.below(30_000) as i32,
         member_id: member.0,
-        group_instance_id: dice.one(instances).map(Into::into),
+        group_instance_id: dice.choose(instances).map(Into::into),
         protocol_type: if dice.below(30) == 0 { "connect".into() } else { "consumer".into() },
-        protocols: dice.one(&offers[..]).iter().map(protocol).collect(),
+        protocols: dice.choose(&offers[..]).iter().map(protocol).collect(),
         ..Default::default()
     };
     let context = context_of(dice.below(10) as i16);
@@ -83,7 +83,7 @@ fn sync(
         }
     }
     let group_instance_id =
-        if dice.below(4) == 0 { dice.one(&INSTANCES).map(Into::into) } else { None };
+        if dice.below(4) == 0 { dice.choose(&INSTANCES).map(Into::into) } else { None };
     let request = sync_of(group, &member_id, generation_id);
     GroupRequest::Sync(SyncGroupRequest { group_instance_id, assignments, ..request })
 }
@@ -106,7 +106,7 @@ fn request(shard: &Shard, clients: &Clients, group: &str, dice: &mut Random) -> 
         7..=11 => sync(shard, group, member, dice),
         12..=14 => heartbeat_of(group, &member.0, member.1),
         15 => {
-            let instance = if member.0.is_empty() { *dice.one(&INSTANCES) } else { None };
+            let instance = if member.0.is_empty() { *dice.choose(&INSTANCES) } else { None };
             leave_of(group, member.0, instance)
         }
         16..=18 => commit(group, member, dice),
@@ -231,7 +231,7 @@ fn history(seed: u64, steps: usize) {
     let mut clients = Clients::default();
     let mut generations = BTreeMap::new();
     for _ in 0..steps {
-        let group = *dice.one(&["g", "h"]);
+        let group = *dice.choose(&["g", "h"]);
         match dice.below(40) {
             0..=9 => {
                 let replies = shard.advance(dice.below(6_000) as i64);

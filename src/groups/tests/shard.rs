@@ -57,7 +57,7 @@ impl Ground for Groups {
             Weak::new()
         };
         GroupMachine::new(self.settings.clone(), self.image.clone(), Box::new(next))
-            .with_keeper(Arc::new(keep))
+            .with_lost_offsets_sink(Arc::new(keep))
     }
 }
 

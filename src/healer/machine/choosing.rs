@@ -305,13 +305,16 @@ impl<'a> Chooser<'a> {
     /// Moves replicas to `to` from the brokers that have the most, until it has its share. Returns
     /// whether to continue in the next run: a move was chosen, or the limit of moves is reached.
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
-        let total: usize = self.targets.iter().map(|id| self.placement.held(*id)).sum();
+        let total: usize = self.targets.iter().map(|id| self.placement.replica_count(*id)).sum();
         let share = total / self.targets.len().max(1);
         let before = self.choices.len();
 
         // A broker that has nothing to give is not searched again.
         let mut givers = self.targets.clone();
-        while self.targets.contains(&to) && self.placement.held(to) < share && !self.is_at_limit() {
+        while self.targets.contains(&to)
+            && self.placement.replica_count(to) < share
+            && !self.is_at_limit()
+        {
             let Some((index, from)) = self.find_replica_to_give(to, &mut givers) else { break };
             self.take(Cause::Empty, index, from, to);
         }
@@ -322,12 +325,13 @@ impl<'a> Chooser<'a> {
         let brokers = &self.view.layout.brokers;
         let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
             && brokers.values().any(|broker| broker.rack.is_some());
-        if !goes_on && lacks_rack && self.placement.held(to) < share {
+        if !goes_on && lacks_rack && self.placement.replica_count(to) < share {
             let reason = format!(
                 "broker {to} cannot get its share of replicas: it has no rack, unlike other brokers"
             );
             self.stuck.push(Line::new(Kind::Stuck, reason, "set its broker.rack"));
-        } else if !goes_on && self.placement.held(to) < share && self.could_fill_later(to) {
+        } else if !goes_on && self.placement.replica_count(to) < share && self.could_fill_later(to)
+        {
             let reason = format!("broker {to} gets its share of replicas later");
             let detail =
                 "partitions that have moved stay for a day; vltava rebalance moves them now";
@@ -343,9 +347,10 @@ impl<'a> Chooser<'a> {
         to: NodeId,
         givers: &mut BTreeSet<NodeId>,
     ) -> Option<(usize, NodeId)> {
-        let mut sources: Vec<_> = givers.iter().map(|id| (self.placement.held(*id), *id)).collect();
+        let mut sources: Vec<_> =
+            givers.iter().map(|id| (self.placement.replica_count(*id), *id)).collect();
         // With a difference of one replica, a move would only swap the two counts.
-        sources.retain(|(count, _)| *count >= self.placement.held(to) + 2);
+        sources.retain(|(count, _)| *count >= self.placement.replica_count(to) + 2);
         sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
 
         for (_, from) in sources {
@@ -375,7 +380,7 @@ impl<'a> Chooser<'a> {
                 && self.disks.has_room(to, partition.bytes)
         };
         self.targets.iter().any(|from| {
-            self.placement.held(*from) >= self.placement.held(to) + 2
+            self.placement.replica_count(*from) >= self.placement.replica_count(to) + 2
                 && self.placement.choose(*from, to, has_moved).is_some()
         })
     }

@@ -18,7 +18,7 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     let entity = options.entity.clone().unwrap_or_default();
 
     let mut added = match given.value("add-config-file")? {
-        Some(path) => tool::properties_of(path)?,
+        Some(path) => tool::read_properties(path)?,
         None => Vec::new(),
     };
     if let Some(text) = given.value("add-config")? {
@@ -26,7 +26,7 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     }
     // Convert amounts with a unit, such as `7d`, to the plain numbers that the settings take.
     for (name, value) in &mut added {
-        *value = vltava_tools::amounts::of_setting(name, std::mem::take(value));
+        *value = vltava_tools::amounts::convert_setting(name, std::mem::take(value));
     }
     let added = keep_last_values(added);
     check_keys(&added)?;

@@ -135,7 +135,7 @@ async fn print_all<C, R>(
 ) -> (u64, i32) {
     let mut count = 0;
     let mut code = 0;
-    let mut interrupt = std::pin::pin!(tool::told_to_end());
+    let mut interrupt = std::pin::pin!(tool::interrupted_or_hung_up());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
 
     while count < max && !is_done(consumer) {
@@ -260,7 +260,7 @@ async fn print_chunk(
             }
         }
         consumer.mark_consumed(chunk, next);
-        if !consumer.is_assigned(&chunk.place).await.map_err(End::Consumer)? {
+        if !consumer.is_assigned(&chunk.partition).await.map_err(End::Consumer)? {
             break;
         }
     }

@@ -123,7 +123,7 @@ fn generated_group() -> String {
 }
 
 fn check(given: &Given) -> Result<(), Stop> {
-    given.one_of(["include", "topic"])?;
+    given.require_either(["include", "topic"])?;
     if given.has("partition") && !given.has("topic") {
         return Err(Stop::Usage("--partition needs --topic.".to_owned()));
     }

@@ -43,7 +43,7 @@ pub(super) trait Source {
 
 impl Source for Chunk {
     fn place(&self) -> &TopicPartition {
-        &self.place
+        &self.partition
     }
 
     fn for_each_record(

@@ -326,7 +326,7 @@ async fn read_window(
         };
         last_chunk_at = std::time::Instant::now();
 
-        let tail = tails.entry(chunk.place.clone()).or_default();
+        let tail = tails.entry(chunk.partition.clone()).or_default();
         let next = window.part_of(&chunk).for_each_record(|_, record, _| {
             tail.push_back((record.timestamp, record.offset));
             if tail.len() > count {

@@ -64,12 +64,12 @@ impl Window {
         let soon = Instant::now() + POSITION_CHECK_INTERVAL;
         let poll_end = end.map_or(soon, |end| end.min(soon));
         let chunk = consumer.poll(Some(poll_end)).await?;
-        Ok(chunk.filter(|chunk| ends.borrow().contains_key(&chunk.place)))
+        Ok(chunk.filter(|chunk| ends.borrow().contains_key(&chunk.partition)))
     }
 
     /// Returns a view of `chunk` with only the records in this window.
     pub(super) fn part_of<'a>(&'a self, chunk: &'a Chunk) -> Part<'a> {
-        let end = self.ends.as_ref().and_then(|ends| ends.borrow().get(&chunk.place).copied());
+        let end = self.ends.as_ref().and_then(|ends| ends.borrow().get(&chunk.partition).copied());
         Part { window: self, chunk, end: end.unwrap_or(Offset::MAX) }
     }
 }
@@ -83,7 +83,7 @@ pub(super) struct Part<'a> {
 
 impl Source for Part<'_> {
     fn place(&self) -> &TopicPartition {
-        &self.chunk.place
+        &self.chunk.partition
     }
 
     fn for_each_record(

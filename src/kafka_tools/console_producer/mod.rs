@@ -88,7 +88,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     };
     let mut outcome = tokio::select! {
         outcome = sending.run(blocks) => outcome.map(|()| 0),
-        signal = tool::told_to_end() => Ok(signal),
+        signal = tool::interrupted_or_hung_up() => Ok(signal),
     };
 
     // Buffered records are still sent. A second interrupt ends the wait for them.

@@ -157,7 +157,7 @@ impl Dump<'_> {
             .map_err(exception)?;
         let file = absolute(file);
         let dir = Path::new(&file).parent().unwrap_or(Path::new("/"));
-        Ok(KeyReader::open(dir, MasterKeys::of(masters)))
+        Ok(KeyReader::open(dir, MasterKeys::new(masters)))
     }
 
     /// Prints the line before the batches, which depends on the kind of file.
@@ -187,7 +187,7 @@ impl Dump<'_> {
         file: &Path,
         last_offset: &mut i64,
     ) -> Result<(), Failure> {
-        let reference = Reference::of(batch).map_err(exception)?;
+        let reference = Reference::parse(batch).map_err(exception)?;
         if let Some(Reference { object, position, size, crc, .. }) = reference {
             *last_offset = batch.header().last_offset();
             writeln!(

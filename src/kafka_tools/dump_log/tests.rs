@@ -265,7 +265,7 @@ fn internal_records_are_decoded() {
 fn encrypted_records_are_shown_only_with_the_master_key() {
     let dir = tempfile::tempdir().unwrap();
     let keys = write(dir.path(), "keys", format!("one = {}", "01".repeat(32)).as_bytes());
-    let master_keys = MasterKeys::of(Arc::new(KeyFile::open(Path::new(&keys)).unwrap()));
+    let master_keys = MasterKeys::new(Arc::new(KeyFile::open(Path::new(&keys)).unwrap()));
     let settings = LogSettings { encryption_key: Some(Arc::from("one")), ..LogSettings::default() };
     let options = OpenOptions { master_keys, ..OpenOptions::default() };
     let at = TopicPartition::new("t", 0);

@@ -128,7 +128,7 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
     let mut properties = vec![("client.id".to_owned(), "perf-producer-client".to_owned())];
     for file in ["producer.config", "command-config"] {
         if let Some(path) = parsed.value(file) {
-            properties.extend(tool::properties_of(path)?);
+            properties.extend(tool::read_properties(path)?);
         }
     }
     for option in ["producer-props", "command-property"] {

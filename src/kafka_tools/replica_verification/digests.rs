@@ -17,7 +17,7 @@ const UNKNOWN: i32 = 2;
 /// Asks the leader of each partition of `topics` to compare its replicas, and prints those that
 /// differ or cannot be compared. Returns the exit code: 0 only if all are known to be equal.
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
-    let mut described = admin::topics::whole(cluster).await?.topics;
+    let mut described = admin::topics::metadata_with_hidden(cluster).await?.topics;
     described.sort_by(|left, right| left.name.cmp(&right.name));
 
     // The number of partitions with each result.
@@ -110,7 +110,7 @@ async fn ask(cluster: &mut Cluster, leader: NodeId, question: Question) -> Optio
         if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return None;
         }
-        match Answer::of(&response) {
+        match Answer::from_response(&response) {
             Ok(Answer::Pending) => {}
             Ok(answer) => return Some(answer),
             Err(why) => return Some(Answer::Unknown(format!("broker {leader} {why}"))),

@@ -116,7 +116,7 @@ fn spare_lookalikes(
     options: &Options,
 ) -> Result<(), Exception> {
     let Some(asked) = options.topic()? else { return Ok(()) };
-    let list = IncludeList::of_names(asked)?;
+    let list = IncludeList::for_deletion(asked)?;
     let mut spared = BTreeSet::new();
     for name in matched.iter().filter_map(|topic| topic.name.as_ref()) {
         if !list.includes(name)? {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::output::{Output, Replacement};
 use super::work::remove_leftovers;
 use crate::names::LOG;
-use crate::reference::Needs;
+use crate::reference::ObjectSet;
 use crate::segment::Segment;
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
@@ -40,9 +40,9 @@ impl Inlining {
             let old = &pair[0];
             let next = &pair[1];
             // Skip a segment that refers to no object: it has real batches already.
-            let mut referenced_objects = Needs::default();
+            let mut referenced_objects = ObjectSet::default();
             old.add_needs(&mut referenced_objects)?;
-            if referenced_objects == Needs::default() {
+            if referenced_objects == ObjectSet::default() {
                 continue;
             }
 

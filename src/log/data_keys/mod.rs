@@ -45,7 +45,7 @@ use crate::encryption::{DataKey, KeyError, MasterKeys, is_encrypted, key_id};
 use crate::files::disk::Disk;
 use crate::files::{Durability, page_cache, write_new};
 use crate::names::{self, Directory};
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::{Place, Segment};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::random;
@@ -482,9 +482,9 @@ impl Segment {
     pub(crate) fn has_valid_first_batch(self: &Arc<Self>) -> io::Result<bool> {
         let file = self.file()?;
         let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());
-        let first = scanner.next_header().and_then(|located| located.ok_or(Bad::Short));
+        let first = scanner.next_header().and_then(|located| located.ok_or(ScanError::Short));
         match first.and_then(|located| Ok(scanner.batch(&located)?.check_crc()?)) {
-            Err(Bad::Io(error)) => Err(error),
+            Err(ScanError::Io(error)) => Err(error),
             checked => Ok(checked.is_ok()),
         }
     }
@@ -497,7 +497,7 @@ pub struct KeyReader(Arc<Place>);
 impl KeyReader {
     /// The keys in `dir`; none if it is neither a partition's directory nor a folder of records that were cut from one.
     pub fn open(dir: &Path, masters: MasterKeys) -> Option<Self> {
-        let is_kept_folder = crate::kept::Kind::of_folder(dir.file_name()?.to_str()?).is_some();
+        let is_kept_folder = crate::kept::Kind::parse_folder(dir.file_name()?.to_str()?).is_some();
         let partition_dir = if is_kept_folder { dir.parent()? } else { dir };
         let (Directory::Partition(partition)
         | Directory::Future(partition)

@@ -74,7 +74,7 @@ pub struct MasterKeys(Option<Arc<dyn KeyProvider>>);
 
 impl MasterKeys {
     /// The keys of a provider.
-    pub fn of(provider: Arc<dyn KeyProvider>) -> Self {
+    pub fn new(provider: Arc<dyn KeyProvider>) -> Self {
         Self(Some(provider))
     }
 
@@ -151,7 +151,7 @@ impl MasterKeys {
     }
 
     /// See [`KeyProvider::look`].
-    pub fn look(&self) {
+    pub fn reload(&self) {
         if let Some(provider) = &self.0 {
             provider.look();
         }

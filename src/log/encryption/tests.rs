@@ -21,7 +21,7 @@ fn file(text: &str) -> (tempfile::TempDir, KeyFile) {
 
 fn data_key() -> DataKey {
     let (_dir, keys) = file(ONE);
-    DataKey::create(&MasterKeys::of(Arc::new(keys)), &Arc::from("one"), 7, "t-0").unwrap().0
+    DataKey::create(&MasterKeys::new(Arc::new(keys)), &Arc::from("one"), 7, "t-0").unwrap().0
 }
 
 fn stored(key: &DataKey, plain: &[u8]) -> Vec<u8> {
@@ -108,7 +108,7 @@ fn key_files_are_parsed_in_all_common_notations() {
 #[test]
 fn data_keys_unwrap_only_with_their_master_key_and_context() {
     let (dir, keys) = file(&format!("{ONE}{TWO}"));
-    let keys = MasterKeys::of(Arc::new(keys));
+    let keys = MasterKeys::new(Arc::new(keys));
     let one = Arc::from("one");
     let two = Arc::from("two");
     let (key, wrapped) = DataKey::create(&keys, &one, 7, "t-0").unwrap();
@@ -121,20 +121,20 @@ fn data_keys_unwrap_only_with_their_master_key_and_context() {
     let path = dir.path().join("keys");
     // An editor may be writing the file: a missing key takes effect at the second check, a new one at once.
     fs::write(&path, TWO).unwrap();
-    keys.look();
+    keys.reload();
     assert!(again.is_current(&keys));
     fs::write(&path, format!("{ONE}{TWO}{}", ONE.replace("one", "three"))).unwrap();
-    keys.look();
+    keys.reload();
     assert!(!again.is_current(&keys));
     DataKey::create(&keys, &Arc::from("three"), 8, "t-0").unwrap();
     fs::write(&path, TWO).unwrap();
-    (0..2).for_each(|_| keys.look());
+    (0..2).for_each(|_| keys.reload());
     let why = DataKey::open(&keys, &one, 7, "t-0", &wrapped).unwrap_err().to_string();
     assert!(why.starts_with("there is no master key one in "), "{why}");
     let last = DataKey::open(&keys, &two, 7, "t-0", &rewrapped).unwrap();
     assert_eq!(opened(&last, &batch), Some(marker()));
     fs::remove_file(&path).unwrap();
-    (0..3).for_each(|_| keys.look());
+    (0..3).for_each(|_| keys.reload());
     assert!(last.is_current(&keys), "a file that is gone changes nothing");
     let none = DataKey::create(&MasterKeys::default(), &one, 7, "t-0").unwrap_err();
     assert!(none.contains("encryption.keys.location"), "{none}");

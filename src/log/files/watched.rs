@@ -23,7 +23,7 @@ use crate::room::{Room, holds_records};
 use vltava_protocol::error::{is_disk_full, is_shortage};
 use vltava_protocol::types::Millis;
 use vltava_runtime::blocking::is_serving;
-use vltava_runtime::device::{Call, Device, Running};
+use vltava_runtime::device::{Call, CallGuard, Device};
 use vltava_runtime::faults;
 
 /// If the file system cannot tell what is cached, this many bytes before the end of the last write are assumed to be.
@@ -105,7 +105,7 @@ impl Failures {
 
     /// Registers an I/O call with the hang detection of the directory at `index`, if the file is in
     /// one. Fails if this thread must not block.
-    fn begin(&self, index: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
+    fn begin(&self, index: Option<usize>, call: Call) -> io::Result<Option<CallGuard<'_>>> {
         page_cache::may_wait()?;
         Ok(index.map(|index| self.devices[index].begin(call)))
     }
@@ -312,7 +312,7 @@ struct WatchedFile {
 }
 
 impl WatchedFile {
-    fn begin(&self, call: Call) -> io::Result<Option<Running<'_>>> {
+    fn begin(&self, call: Call) -> io::Result<Option<CallGuard<'_>>> {
         self.failures.begin(self.dir_index, call)
     }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use super::leftover::{Write, Writes};
 use crate::files::{File, Files};
-use crate::scan::{Bad, Scanner};
+use crate::scan::{ScanError, Scanner};
 use crate::segment::Segment;
 use crate::verify::ValidEnd;
 use crate::{Owner, names, partition_metadata};
@@ -212,14 +212,14 @@ fn skip_valid_batches(file: &dyn File, from: ValidEnd, limit: u64) -> io::Result
     loop {
         match check_next_batch(&mut scanner) {
             Ok(Some(later)) => valid = later,
-            Err(Bad::Io(error)) => return Err(error),
+            Err(ScanError::Io(error)) => return Err(error),
             Ok(None) | Err(_) => return Ok(valid),
         }
     }
 }
 
 /// Checks the crc of the scanner's next batch, and returns its end; `None` if there is no batch.
-fn check_next_batch(scanner: &mut Scanner<'_>) -> Result<Option<ValidEnd>, Bad> {
+fn check_next_batch(scanner: &mut Scanner<'_>) -> Result<Option<ValidEnd>, ScanError> {
     let Some(located) = scanner.next_header()? else { return Ok(None) };
     scanner.batch(&located)?.check_crc()?;
     Ok(Some(ValidEnd { end: located.end(), next_offset: located.header.next_offset() }))

@@ -76,7 +76,7 @@ impl LogManager {
         for entry in
             self.files().list(&dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir)
         {
-            let Some((kind, since)) = Kind::of_folder(&entry.name) else { continue };
+            let Some((kind, since)) = Kind::parse_folder(&entry.name) else { continue };
             let path = dir.join(entry.name);
             let bytes = size(&**self.files(), &path, 0);
             let is_unreadable =
@@ -182,7 +182,7 @@ impl LogManager {
     }
 
     /// Finds the kept log of a deleted topic's partition, in a log directory that works.
-    pub fn whole_of(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
+    pub fn find_deleted_log(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
         let list = self.kept.lock();
         list.get(&key(partition))?
             .iter()
@@ -236,7 +236,7 @@ impl LogManager {
     }
 
     /// The best stray of a partition, by last leader epoch and size. Uses the disk only if there is one.
-    pub fn stray_of(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
+    pub fn find_stray(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Kept> {
         // A deliberate bug, which the simulator must find: strays are overlooked.
         if vltava_runtime::faults::is_planted("disaster-stray-ignored") {
             return None;

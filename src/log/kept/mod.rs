@@ -83,7 +83,7 @@ impl Kind {
     }
 
     /// The kind and the time in the name of a folder in a partition's directory.
-    pub fn of_folder(name: &str) -> Option<(Self, Millis)> {
+    pub fn parse_folder(name: &str) -> Option<(Self, Millis)> {
         let (prefix, time) = name.split_once('.')?;
         let kind = Self::ALL.into_iter().find(|kind| kind.name() == prefix)?;
         Some((kind, time.parse().ok()?))

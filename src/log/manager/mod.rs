@@ -131,7 +131,7 @@ impl LogManager {
 
     /// Gives an id to each log directory that has none, as Kafka 3.6 and older have formatted them (KIP-858). Those
     /// from ZooKeeper's time get one too, and keep their version, as in Kafka.
-    pub fn name_dirs(&mut self) -> Result<(), Error> {
+    pub fn assign_directory_ids(&mut self) -> Result<(), Error> {
         for dir in self.dirs.iter_mut().filter(|dir| !dir.is_offline()) {
             let LogDir { path, properties: Some(properties), .. } = dir else { continue };
             if properties.directory_id.is_none() {
@@ -455,7 +455,12 @@ impl LogManager {
 
     /// Whether a partition's directory belongs to another topic than `id`, of the same name. Reads one small file,
     /// unless the log directory has failed.
-    pub fn is_of_another(&self, log_dir: usize, partition: &TopicPartition, id: TopicId) -> bool {
+    pub fn belongs_to_other_topic(
+        &self,
+        log_dir: usize,
+        partition: &TopicPartition,
+        id: TopicId,
+    ) -> bool {
         let Some(dir) = self.working_dir(log_dir) else { return false };
         let stored_id =
             partition_metadata::read(&*self.files, &dir.path.join(names::partition(partition)));

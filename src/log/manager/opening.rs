@@ -48,7 +48,7 @@ impl LogManager {
         // Check the topic id first: recovery would change the directory, and another partition may
         // have it open.
         if let Some(id) = owner.topic_id
-            && self.is_of_another(log_dir, &partition, id)
+            && self.belongs_to_other_topic(log_dir, &partition, id)
         {
             let text = format!("the directory of {partition} belongs to another topic than {id}");
             return Err(ApiError::new(ErrorCode::InconsistentTopicId, text).into());

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use super::Segment;
 use crate::names;
 use crate::producers::{Marker, Producers, marker, snapshot};
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use crate::txn_index::{AbortedTxn, Evidence};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
@@ -155,9 +155,9 @@ impl Segment {
                     self.first_open.store(first_open, Ordering::Release);
                     return Ok(Evidence { is_complete: true, ..evidence });
                 }
-                Err(Bad::Io(error)) => return Err(error),
+                Err(ScanError::Io(error)) => return Err(error),
                 // No crc covers an offset, so the previous batch's offset may be the wrong one.
-                Err(Bad::Order(_)) => {
+                Err(ScanError::Order(_)) => {
                     evidence.entries.retain(|entry| entry.last_offset < end_before_last);
                     return Ok(Evidence { until: end_before_last, ..evidence });
                 }
@@ -208,7 +208,7 @@ impl Segment {
 fn next_batch(
     scanner: &mut Scanner<'_>,
     checks_crcs: bool,
-) -> Result<Option<(Found, Option<Marker>)>, Bad> {
+) -> Result<Option<(LocatedBatch, Option<Marker>)>, ScanError> {
     let Some(located) = scanner.next_header()? else { return Ok(None) };
     if !checks_crcs && !located.header.is_control() {
         return Ok(Some((located, None)));

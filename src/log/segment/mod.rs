@@ -26,7 +26,7 @@ use crate::files::{File, Files, page_cache, remove_if_there};
 use crate::flush::SyncFailures;
 use crate::index::{self, Index, OffsetEntry, TimeEntry};
 use crate::reserve::Reserve;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use crate::txn_index::{AbortedTxn, TxnIndex};
 use crate::verify::Findings;
 use crate::{names, old_format};
@@ -323,7 +323,11 @@ impl Segment {
     }
 
     /// The first batch that ends at `offset` or later, among the bytes up to `end`.
-    pub fn locate(self: &Arc<Self>, offset: Offset, end: u64) -> Result<Option<Found>, Error> {
+    pub fn locate(
+        self: &Arc<Self>,
+        offset: Offset,
+        end: u64,
+    ) -> Result<Option<LocatedBatch>, Error> {
         let relative = self.relative(offset);
         let hint = self.search_offsets(|entries| index::floor_offset(entries, relative))?;
         let file = self.file()?;
@@ -340,7 +344,7 @@ impl Segment {
         self: &Arc<Self>,
         from: u64,
         limit: u64,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<LocatedBatch>, Error> {
         // The walk begins at the last index entry before `limit`, unless `from` is closer.
         let position = u32::try_from(limit).unwrap_or(u32::MAX);
         let hint = self
@@ -375,7 +379,7 @@ impl Segment {
         file: &dyn File,
         hint: Option<OffsetEntry>,
         end: u64,
-        stop: impl FnMut(Found) -> Option<R>,
+        stop: impl FnMut(LocatedBatch) -> Option<R>,
     ) -> Result<Option<R>, Error> {
         let (scanner, first) = self.scanner(file, hint, 0, end);
         self.walk_on(scanner, first, stop)
@@ -390,7 +394,7 @@ impl Segment {
         hint: Option<OffsetEntry>,
         fallback: u64,
         end: u64,
-    ) -> (Scanner<'a>, Option<Found>) {
+    ) -> (Scanner<'a>, Option<LocatedBatch>) {
         if let Some(hint) = hint.filter(|hint| u64::from(hint.position) < end) {
             let mut scanner =
                 Scanner::headers(file, u64::from(hint.position), end, self.base_offset);
@@ -408,7 +412,7 @@ impl Segment {
     /// Whether an index entry matches the batch that it leads to: no batch before it has the entry's offset. The entry
     /// has the batch's last offset; in files of Kafka 4.0 and older it may have that of a later batch of the same
     /// write.
-    fn entry_matches(&self, entry: OffsetEntry, located: &Found) -> bool {
+    fn entry_matches(&self, entry: OffsetEntry, located: &LocatedBatch) -> bool {
         self.relative(located.header.base_offset) <= entry.offset
     }
 
@@ -416,8 +420,8 @@ impl Segment {
     fn walk_on<R>(
         &self,
         mut scanner: Scanner<'_>,
-        first: Option<Found>,
-        mut stop: impl FnMut(Found) -> Option<R>,
+        first: Option<LocatedBatch>,
+        mut stop: impl FnMut(LocatedBatch) -> Option<R>,
     ) -> Result<Option<R>, Error> {
         if let Some(answer) = first.and_then(&mut stop) {
             return Ok(Some(answer));
@@ -438,9 +442,9 @@ impl Segment {
     }
 
     /// The error for a missing or damaged batch at `position`.
-    pub(crate) fn corrupt(&self, position: u64, bad: &Bad) -> Error {
+    pub(crate) fn corrupt(&self, position: u64, bad: &ScanError) -> Error {
         match bad {
-            Bad::Io(error) => Error::Io(io::Error::new(error.kind(), error.to_string())),
+            ScanError::Io(error) => Error::Io(io::Error::new(error.kind(), error.to_string())),
             bad => Error::Corrupt(format!(
                 "{} at byte {position}: {bad}. The file has been changed since it was written, and the damaged \
                  records are not served. Restore the file from a replica or a backup while the node is down, or move \

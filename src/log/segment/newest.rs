@@ -7,7 +7,7 @@ use super::{Newest, Segment};
 use crate::files::File;
 use crate::index::{self, OffsetEntry, TimeEntry};
 use crate::names;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::NO_TIMESTAMP;
@@ -55,7 +55,7 @@ impl Segment {
         hint: Option<OffsetEntry>,
         timestamp: Millis,
     ) -> Result<Option<Newest>, Error> {
-        let mut best: Option<Found> = None;
+        let mut best: Option<LocatedBatch> = None;
         let walked = self.walk(file, hint, self.size(), |located| {
             if located.header.max_timestamp
                 > best.map_or(timestamp, |best| best.header.max_timestamp)
@@ -74,7 +74,7 @@ impl Segment {
         // Only the header was read, and a damaged timestamp must not count.
         let mut scanner = Scanner::headers(file, best.position, best.end(), self.base_offset);
         let is_valid = match scanner.batch(&best) {
-            Err(Bad::Io(error)) => return Err(error.into()),
+            Err(ScanError::Io(error)) => return Err(error.into()),
             batch => batch.is_ok_and(|batch| batch.check_crc().is_ok()),
         };
         let timestamp = best.header.max_timestamp;

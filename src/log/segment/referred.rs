@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use super::Segment;
-use crate::reference::{Needs, Reference};
-use crate::scan::{Bad, Scanner};
+use crate::reference::{ObjectSet, Reference};
+use crate::scan::{ScanError, Scanner};
 use vltava_protocol::error::Error;
 
 /// The totals of a segment's batches up to a position.
@@ -20,7 +20,7 @@ pub(super) struct Referred {
     /// The size of the batches counted so far, with references counted at their real size.
     bytes: u64,
     /// The shared objects that the batches counted so far refer to.
-    needs: Needs,
+    needs: ObjectSet,
 }
 
 impl Segment {
@@ -35,7 +35,7 @@ impl Segment {
     }
 
     /// Adds the shared objects that the segment refers to. Waits for the disk. Errors: `Corrupt`, `Io`.
-    pub fn add_needs(self: &Arc<Self>, needs: &mut Needs) -> Result<(), Error> {
+    pub fn add_needs(self: &Arc<Self>, needs: &mut ObjectSet) -> Result<(), Error> {
         let mut referred = self.referred.lock();
         let totals = referred.get_or_insert_default();
         self.sum_up(totals)?;
@@ -63,13 +63,13 @@ impl Segment {
         while let Some(located) =
             scanner.next_header().map_err(|bad| self.corrupt(totals.position, &bad))?
         {
-            let corrupt = |bad: Bad| self.corrupt(located.position, &bad);
+            let corrupt = |bad: ScanError| self.corrupt(located.position, &bad);
             let batch = scanner.batch(&located).map_err(corrupt)?;
             // A damaged reference may look like a batch with records.
             batch.check_crc().map_err(|bad| corrupt(bad.into()))?;
 
             let batch = self.place().plain(batch, &mut buffer)?;
-            match Reference::of(&batch)? {
+            match Reference::parse(&batch)? {
                 Some(reference) => {
                     totals.bytes += u64::from(reference.size);
                     totals.needs.add(reference.object);

@@ -11,7 +11,7 @@ use crate::files::File;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::names;
 use crate::open::ignore_shortage;
-use crate::scan::{Bad, Found, Scanner};
+use crate::scan::{LocatedBatch, ScanError, Scanner};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::Offset;
 use vltava_protocol::wire::records::NO_TIMESTAMP;
@@ -128,7 +128,7 @@ impl Segment {
     pub(crate) fn trust_indexes_to(
         self: &Arc<Self>,
         offset: Offset,
-    ) -> Result<Option<Found>, Error> {
+    ) -> Result<Option<LocatedBatch>, Error> {
         self.truncate_indexes_only(offset)?;
         let last = self.offsets.last(&*self.place.files, &self.path(names::INDEX))?;
         let Some(entry) = last else { return Ok(None) };
@@ -136,7 +136,7 @@ impl Segment {
         let mut scanner =
             Scanner::headers(&*file, u64::from(entry.position), self.size(), self.base_offset);
         match scanner.next_header() {
-            Err(Bad::Io(error)) => Err(error.into()),
+            Err(ScanError::Io(error)) => Err(error.into()),
             Ok(Some(located)) if self.entry_matches(entry, &located) => Ok(Some(located)),
             _ => Ok(None),
         }

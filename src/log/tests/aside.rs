@@ -59,7 +59,7 @@ fn encrypted_records_stay_encrypted_and_no_later_write_reaches_them() {
     // Truncate at the beginning of the log, at the beginning of a segment, and within a segment.
     for tail in [0, 6, 8] {
         let root = tempfile::tempdir().unwrap();
-        let masters = || MasterKeys::of(master_keys());
+        let masters = || MasterKeys::new(master_keys());
         let options = OpenOptions { now: NOW, master_keys: masters(), ..OpenOptions::default() };
         let at = TopicPartition::new("t", 0);
         let settings = Arc::new(small());

@@ -198,7 +198,7 @@ fn a_crash_during_a_repair_leaves_the_old_or_the_repaired_segment() {
             .map(|segment| segment.base_offset())
             .collect();
         assert_eq!(found, [base_offset]);
-        files.keep_deaths();
+        files.keep_crash_states();
         assert!(log.repair(found, 0, NOW).unwrap());
         assert_eq!(log.repair_offset(), Some(base_offset), "only the leader has these records");
         let theirs = batches.iter().find(|batch| batch.0 == base_offset).unwrap().1.clone();
@@ -206,7 +206,7 @@ fn a_crash_during_a_repair_leaves_the_old_or_the_repaired_segment() {
         assert_eq!(log.repair_offset(), None);
         assert_eq!(served(&log).expect("sound"), batches);
         let mut repaired = 0;
-        for (at, death) in files.take_deaths().into_iter().enumerate() {
+        for (at, death) in files.take_crash_states().into_iter().enumerate() {
             for left in [death.after_kill(), death.after_power_loss(at as u64)] {
                 let log = reopened(&left);
                 assert_eq!(log.log_end_offset(), BATCHES * 2, "{base_offset}, at {at}");

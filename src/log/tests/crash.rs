@@ -45,7 +45,7 @@ fn check_deaths(
     what: &str,
     tally: &mut Tally,
 ) {
-    for (at, death) in files.take_deaths().into_iter().enumerate() {
+    for (at, death) in files.take_crash_states().into_iter().enumerate() {
         check_death(&death.after_kill(), model, ever, false, &format!("{what}, killed at {at}"));
         let left = death.after_power_loss(seed.wrapping_add(at as u64));
         check_death(&left, model, ever, true, &format!("{what}, power lost at {at}"));
@@ -91,7 +91,7 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
     let mut process = Process::start(&files).unwrap();
     let mut tally = Tally::default();
     if deaths {
-        files.keep_deaths();
+        files.keep_crash_states();
     }
     for step in 0..steps {
         let what = format!("seed {seed}, {}, step {step}", kind(every));
@@ -110,7 +110,7 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
         };
         let dying = before.with_intentions_of(&model, &appended);
         if step < from {
-            files.take_deaths();
+            files.take_crash_states();
         }
         check_deaths(&files, &dying, &ever, seed ^ step as u64, &what, &mut tally);
         match done {
@@ -124,7 +124,7 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
                 let found = dying.check(&process.log, &ever, false, &what);
                 model = dying;
                 model.adopt(&process.log, &found, process.log.recovery_point());
-                files.take_deaths();
+                files.take_crash_states();
             }
         }
         let log = &process.log;
@@ -172,9 +172,9 @@ fn with_synced_records(files: &MemoryFiles) -> Process {
 fn a_truncation_that_is_interrupted_leaves_no_gap() {
     let files = memory();
     let mut process = with_synced_records(&files);
-    files.keep_deaths();
+    files.keep_crash_states();
     process.log.truncate_to(2, NOW).unwrap();
-    for (at, death) in files.take_deaths().into_iter().enumerate() {
+    for (at, death) in files.take_crash_states().into_iter().enumerate() {
         for left in [death.after_kill(), death.after_power_loss(at as u64)] {
             let found = model::read_all(&Process::start(&left).unwrap().log, "a death");
             let offsets: Vec<_> = found.iter().map(|batch| batch.0).collect();

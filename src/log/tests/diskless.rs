@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cleaner::Inlining;
-use crate::reference::{self, Needs, ObjectId, Reference};
+use crate::reference::{self, ObjectId, ObjectSet, Reference};
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::records::{self, Batch};
 
@@ -35,9 +35,9 @@ fn the_bytes_of_a_reference_stay_the_same() {
     body.extend([7; 16]);
     body.extend([0, 0, 0, 0, 0, 0, 4, 6, 0, 0, 0, 9, 0, 0, 0, 1, 0, 0, 0, 8, 0, 0, 0, 5]);
     assert_eq!((bytes.len(), bytes[22], &bytes[61..]), (reference::SIZE, 6, &body[..]));
-    assert_eq!(Reference::of(&parsed(&bytes)).unwrap(), Some(place));
+    assert_eq!(Reference::parse(&parsed(&bytes)).unwrap(), Some(place));
     assert_eq!(place.object.path(), "2/1024.BwcHBwcHBwcHBwcHBwcHBw/1030");
-    assert_eq!(ObjectId::of_folder(2, "1024.BwcHBwcHBwcHBwcHBwcHBw"), Some(object(1_024)));
+    assert_eq!(ObjectId::parse_folder(2, "1024.BwcHBwcHBwcHBwcHBwcHBw"), Some(object(1_024)));
 }
 
 #[test]
@@ -104,14 +104,14 @@ fn rolls_and_retention_count_the_real_bytes() {
     }
     let segments = log.view().segments();
     assert_eq!(Vec::from_iter(segments.iter().map(|one| one.base_offset())), [0, 2, 4, 6]);
-    let original = segments[0].original(2, log.view().epochs(), 4_096).unwrap();
+    let original = segments[0].prepare_upload(2, log.view().epochs(), 4_096).unwrap();
     assert_eq!(original.size, 2 * real.len() as u64);
     let (stored, skipped) = original.references.unwrap().around(10..20).unwrap();
     assert_eq!((stored.len(), skipped), (2 * reference::SIZE, 10));
 
     log.set_high_watermark(7);
     assert_eq!(log.retain(NOW).unwrap().segments, 2);
-    let mut needs = Needs::default();
+    let mut needs = ObjectSet::default();
     for segment in log.view().segments().iter() {
         segment.add_needs(&mut needs).unwrap();
     }

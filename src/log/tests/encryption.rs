@@ -116,10 +116,10 @@ fn no_file_ever_has_the_plain_records() {
     let stored = Bytes::from(files.read(&path(&names::file(0, names::LOG))).unwrap());
     log.truncate_to(11, NOW).unwrap();
     append(&mut log, secret(b"x")).unwrap();
-    files.keep_deaths();
+    files.keep_crash_states();
     log.roll(None, NOW).unwrap();
     compact(&mut log);
-    let deaths = files.take_deaths();
+    let deaths = files.take_crash_states();
     assert!(deaths.len() > 10 && deaths.iter().all(|death| leaks(death).is_empty()));
     assert!(count(&log, 0) < 12);
     log.close(NOW).unwrap();
@@ -271,7 +271,7 @@ fn a_forged_batch_is_not_served_and_those_before_it_are() {
     let at = TopicPartition::new("u", 0);
     files.rename(dir(), other).unwrap();
     let options =
-        OpenOptions { master_keys: MasterKeys::of(master_keys()), ..OpenOptions::default() };
+        OpenOptions { master_keys: MasterKeys::new(master_keys()), ..OpenOptions::default() };
     let log =
         Log::open(Arc::new(files.clone()), other, at, Arc::new(settings(Some("one"))), &options)
             .unwrap();
@@ -395,7 +395,7 @@ fn damage_never_removes_a_data_key() {
 fn a_key_that_vault_does_not_give_is_never_damage() {
     use vltava_config::vault::Failure;
     let (files, mut log) = new_log(settings(Some("one")));
-    let keys = MasterKeys::of(master_keys());
+    let keys = MasterKeys::new(master_keys());
     let answer = |answer| keys.take_answers(&keys.wrapped(), vec![answer]);
     write(&mut log, 4);
     // The key stays while it is being wrapped, during an outage, and if Vault answers with another one.

@@ -126,9 +126,9 @@ fn a_crash_during_a_full_truncation_does_not_raise_the_log_start() {
     append_many(&mut log, 3, &batch(1, 600, NOW));
     assert_eq!(log.view().segments().len(), 3);
     log.flush(3, NOW).unwrap();
-    files.keep_deaths();
+    files.keep_crash_states();
     log.truncate_fully_and_start_at(0, NOW).unwrap();
-    let deaths = files.take_deaths();
+    let deaths = files.take_crash_states();
     assert!(!deaths.is_empty());
     for (at, death) in deaths.iter().enumerate() {
         for left in [death.after_kill(), death.after_power_loss(at as u64)] {

@@ -53,10 +53,10 @@ fn with_aborts() -> MemoryFiles {
 fn synced_entries_stay_on_the_disk_whenever_the_power_fails() {
     let files = with_aborts();
     let synced = files.read(&path(0, names::TXN_INDEX)).unwrap();
-    files.keep_deaths();
+    files.keep_crash_states();
     abort(&mut open_with(&files, large(), &clean()), 10..12);
     assert_eq!(aborted(&open_with(&files, large(), &crashed(20))).len(), 12);
-    for death in files.take_deaths().into_iter().chain([files]) {
+    for death in files.take_crash_states().into_iter().chain([files]) {
         for seed in 0..10 {
             let left = death.after_power_loss(seed).read(&path(0, names::TXN_INDEX)).unwrap();
             assert!(left.starts_with(&synced), "seed {seed}");

@@ -43,9 +43,9 @@ fn segments_do_not_reappear_if_a_truncation_is_repeated_after_a_kill() {
     append_many(&mut log, 3, &batch(1, 600, NOW));
     assert_eq!(log.view().segments().len(), 3);
     log.flush(3, NOW).unwrap();
-    files.keep_deaths();
+    files.keep_crash_states();
     log.truncate_to(0, NOW).unwrap();
-    let deaths = files.take_deaths();
+    let deaths = files.take_crash_states();
     assert!(!deaths.is_empty());
     for (at, death) in deaths.iter().enumerate() {
         open(death, small()).truncate_to(0, NOW).unwrap();

@@ -34,7 +34,7 @@ pub(super) fn commit(log: &mut Log) -> bool {
 
 fn start(files: &MemoryFiles) -> LogManager {
     let logs = LogManager::open(Arc::new(files.clone()), &["/logs".into()], Limits::default());
-    logs.unwrap().with_master_keys(MasterKeys::of(master_keys())).with_journals(400_000)
+    logs.unwrap().with_master_keys(MasterKeys::new(master_keys())).with_journals(400_000)
 }
 
 fn try_open(logs: &LogManager, partition: i32, owner: Owner) -> Result<Log, Error> {
@@ -151,9 +151,9 @@ fn a_large_batch_is_not_written_twice() {
 fn an_interrupted_replay_can_be_repeated() {
     let (files, _logs, _log) = setup();
     let left = crashed(&files);
-    left.keep_deaths();
+    left.keep_crash_states();
     restarted(&left);
-    for (at, death) in (0..).zip(left.take_deaths()) {
+    for (at, death) in (0..).zip(left.take_crash_states()) {
         assert_eq!(restarted(&death.after_power_loss(at)), (4, false), "at {at}");
     }
 }
@@ -172,10 +172,10 @@ fn earlier_releases_cannot_start_while_only_the_journal_has_a_record() {
     assert_eq!(MetaProperties::read(&left, top).unwrap().as_ref(), Some(&properties));
     properties.write(&left, top).unwrap();
     assert!(String::from_utf8(stored(&left)).unwrap().contains("\nversion=1001\n"));
-    left.keep_deaths();
+    left.keep_crash_states();
     restarted(&left);
     assert_eq!(stored(&left), released);
-    for (at, death) in (0..).zip(left.take_deaths()) {
+    for (at, death) in (0..).zip(left.take_crash_states()) {
         let left = death.after_power_loss(at);
         assert!(stored(&left) != released || open(&left, small()).log_end_offset() == 4, "at {at}");
     }

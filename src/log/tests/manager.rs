@@ -318,11 +318,11 @@ fn a_new_directory_is_whole_or_not_there() {
     let mut found = [0; 3];
     let files = MemoryFiles::new();
     let first = manager(&files);
-    files.keep_deaths();
+    files.keep_crash_states();
     let log = opened(&first).unwrap();
     assert_eq!(log.view().latest_epoch().unwrap().epoch, 4);
     let done = files.after_kill();
-    for death in files.take_deaths().into_iter().chain([done]) {
+    for death in files.take_crash_states().into_iter().chain([done]) {
         let left = death.after_kill();
         let second = manager(&left);
         let kinds: Vec<_> = second.discover().unwrap().into_iter().map(|one| one.kind).collect();
@@ -379,7 +379,7 @@ fn a_directory_from_the_time_of_zookeeper_gets_an_id() {
     let cluster_id = Some("C6sIt0qJS0Gj12MM8NLcZw".to_owned());
     let old = MetaProperties { version: 0, cluster_id, node_id: Some(7), directory_id: None };
     old.write(&files, &dir).unwrap();
-    manager(&files).name_dirs().unwrap();
+    manager(&files).assign_directory_ids().unwrap();
     let named = MetaProperties::read(&files, &dir).unwrap().unwrap();
     assert!(named.directory_id.is_some());
     assert_eq!(MetaProperties { directory_id: None, ..named }, old);

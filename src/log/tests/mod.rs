@@ -72,7 +72,7 @@ pub(super) fn break_something(files: &MemoryFiles, random: &mut Random) {
     ];
     match random.below(4) {
         0 => drop(files.set_capacity(Some(files.used() + random.below(600) as u64))),
-        _ => files.fail_next(*random.one(&CALLS), std::io::ErrorKind::Other),
+        _ => files.fail_next(*random.choose(&CALLS), std::io::ErrorKind::Other),
     }
 }
 
@@ -103,7 +103,7 @@ pub(super) fn master_keys() -> Arc<KeyFile> {
 
 pub(super) fn open_with(files: &MemoryFiles, settings: LogSettings, options: &OpenOptions) -> Log {
     let at = TopicPartition::new("t", 0);
-    let options = OpenOptions { master_keys: MasterKeys::of(master_keys()), ..options.clone() };
+    let options = OpenOptions { master_keys: MasterKeys::new(master_keys()), ..options.clone() };
     Log::open(Arc::new(files.clone()), dir(), at, Arc::new(settings), &options).unwrap()
 }
 

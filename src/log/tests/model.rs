@@ -88,7 +88,7 @@ impl Process {
     pub(super) fn start(files: &MemoryFiles) -> Result<Self, Error> {
         let paths = [PathBuf::from("/logs")];
         let manager = LogManager::open(Arc::new(files.clone()), &paths, Limits::default())?
-            .with_master_keys(MasterKeys::of(master_keys()))
+            .with_master_keys(MasterKeys::new(master_keys()))
             .with_journals(8_000);
         manager.begin();
         let log = open_log(&manager)?;

@@ -130,18 +130,20 @@ fn with_transactions(files: &MemoryFiles) -> Log {
 #[test]
 fn a_log_bootstrapped_from_a_remote_segment_keeps_its_producers_after_any_crash() {
     let source = with_transactions(&memory());
-    let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
+    let original =
+        source.view().segments()[0].prepare_upload(3, source.view().epochs(), 100).unwrap();
     let files = memory();
     let epochs = epochs::decode(&original.epochs).unwrap();
     let mut log = open(&files, tiered(-1));
     assert!(
         log.begin_from_copy(1, 3, epochs.clone(), b"damaged", NOW).is_err() && !log.is_failed()
     );
-    files.keep_deaths();
+    files.keep_crash_states();
     log.begin_from_copy(1, 3, epochs, &original.producers, NOW).unwrap();
     let view = log.view();
     assert_eq!((starts(&log), view.high_watermark(), view.last_stable_offset()), ((1, 3), 3, 2));
-    for (at, death) in files.take_deaths().into_iter().chain([files.after_kill()]).enumerate() {
+    for (at, death) in files.take_crash_states().into_iter().chain([files.after_kill()]).enumerate()
+    {
         for left in [death.after_kill(), death.after_power_loss(at as u64)] {
             let log = open(&left, tiered(-1));
             let knows = log.producers().has_transaction(2, 0);
@@ -153,7 +155,8 @@ fn a_log_bootstrapped_from_a_remote_segment_keeps_its_producers_after_any_crash(
 #[test]
 fn a_new_log_bootstrapped_from_a_remote_segment_survives_a_power_failure() {
     let source = with_transactions(&memory());
-    let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
+    let original =
+        source.view().segments()[0].prepare_upload(3, source.view().epochs(), 100).unwrap();
     let files = memory();
     let epochs = epochs::decode(&original.epochs).unwrap();
     open(&files, tiered(-1)).begin_from_copy(0, 3, epochs, &original.producers, NOW).unwrap();
@@ -167,7 +170,7 @@ fn an_upload_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
     let files = memory();
     let log = with_transactions(&files);
     files.remove(&dir().join("00000000000000000003.snapshot")).unwrap();
-    let original = log.view().segments()[0].original(3, log.view().epochs(), 100).unwrap();
+    let original = log.view().segments()[0].prepare_upload(3, log.view().epochs(), 100).unwrap();
     let file = |suffix| files.read(&dir().join(format!("00000000000000000000.{suffix}"))).unwrap();
     assert!(!original.offset_index.is_empty() && !original.transactions.is_empty());
     let made = [&original.offset_index, &original.time_index, &original.transactions];
@@ -187,7 +190,7 @@ fn an_upload_has_the_aborted_transactions_even_if_their_index_is_lost() {
     files.remove(&path).unwrap();
     let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
     let log = open_with(&files, tiered(-1), &options);
-    let original = log.view().segments()[0].original(3, log.view().epochs(), 100).unwrap();
+    let original = log.view().segments()[0].prepare_upload(3, log.view().epochs(), 100).unwrap();
     assert_eq!(original.transactions, index);
 }
 
@@ -213,7 +216,7 @@ fn a_damaged_segment_is_not_uploaded() {
     let log = filled(&files);
     files.flip_bit(&dir().join("00000000000000000002.log"), 8 * 600).unwrap();
     let original =
-        |at: usize, end| log.view().segments()[at].original(end, log.view().epochs(), 100);
+        |at: usize, end| log.view().segments()[at].prepare_upload(end, log.view().epochs(), 100);
     assert!(original(0, 2).is_ok());
     assert!(matches!(original(1, 4), Err(Error::Corrupt(_))));
     assert!(matches!(original(0, 1), Err(Error::Corrupt(_))), "an offset is beyond the end");
@@ -226,7 +229,7 @@ fn an_encrypted_segment_is_handed_out_plain() {
     encrypt(None);
     append_many(&mut log, 7, &batch(1, 100_000, NOW));
     log.roll(None, NOW).unwrap();
-    let original = log.view().segments()[0].original(7, log.view().epochs(), 100).unwrap();
+    let original = log.view().segments()[0].prepare_upload(7, log.view().epochs(), 100).unwrap();
     let plain = log.view().read(0, usize::MAX, true, 7).unwrap().to_vec().unwrap();
     assert!(original.is_encrypted && original.size == plain.len() as u64);
     for from in [0, 299_999, 650_000] {

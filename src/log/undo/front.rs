@@ -48,7 +48,7 @@ pub(super) fn hides_holes(files: &dyn Files, folder: &Path) -> bool {
 
 /// The records that one act has deleted at the start of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Front {
+pub struct DeletedPrefix {
     /// The offsets of the records that can be restored.
     pub offsets: Range<Offset>,
     /// The offset after the last deleted record, whether it can be restored or not.
@@ -57,13 +57,13 @@ pub struct Front {
     pub(super) segments: BTreeMap<Offset, PathBuf>,
 }
 
-impl Front {
+impl DeletedPrefix {
     /// Finds the records that one act has deleted from the log in `dir`, and the segments that
     /// still have them. Those may be in the act's own folder, in later folders, and in the log
     /// itself.
     ///
     /// `folders` are the act's folder and all later ones, and `start` is the log start offset.
-    pub fn of(
+    pub fn find(
         files: &dyn Files,
         dir: &Path,
         folders: &[Folder],

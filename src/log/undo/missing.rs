@@ -11,7 +11,8 @@ use std::io;
 use std::path::Path;
 
 use super::{
-    Folder, Front, NOTE, base_offsets, folder_paths, folders, read_note, time_of, write_note,
+    DeletedPrefix, Folder, NOTE, base_offsets, folder_paths, folders, read_note, time_of,
+    write_note,
 };
 use crate::files::Files;
 use crate::manager::LogManager;
@@ -19,7 +20,7 @@ use crate::names::{self, PARTITION_METADATA};
 use crate::{Log, partition_metadata};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset, TopicPartition, Uuid, is_internal_topic};
-use vltava_protocol::undo::Note;
+use vltava_protocol::undo::UndoManifest;
 
 /// Returns the time from which every act that has deleted records in the partition's directory
 /// `dir` has a readable note there.
@@ -99,12 +100,18 @@ impl LogManager {
             {
                 // A changed retention has no end offset: it has deleted everything up to now.
                 let end = match note.end {
-                    Offset::MAX => Front::of(files, &dir, &folders[index..], start)?.taken_to,
+                    Offset::MAX => {
+                        DeletedPrefix::find(files, &dir, &folders[index..], start)?.taken_to
+                    }
                     end => end,
                 };
 
                 tracing::warn!(partition = %partition, start = note.start, end, "removing deleted records for good: their replica leaves this disk");
-                write_note(files, path, &Note { end, kept_from: Some(end), ..note.clone() })?;
+                write_note(
+                    files,
+                    path,
+                    &UndoManifest { end, kept_from: Some(end), ..note.clone() },
+                )?;
                 for entry in files.list(path)?.iter().filter(|entry| entry.name != NOTE) {
                     files.remove(&path.join(&entry.name))?;
                 }

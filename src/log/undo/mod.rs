@@ -1,4 +1,4 @@
-//! Keeps deleted records for `vltava undo`. Each kept folder has a [`Note`], the file `undo`.
+//! Keeps deleted records for `vltava undo`. Each kept folder has a [`UndoManifest`], the file `undo`.
 //!
 //! ```text
 //! orders-0/undo.1767225600000/     segments that the log has deleted since a destructive change
@@ -11,7 +11,7 @@
 //!
 //! A segment is hard-linked when the log deletes it, so keeping copies nothing, and a kept file is
 //! never written. The segment goes into the newest folder. So the records of one act are in its
-//! folder, in the later ones, and in the log: see [`Front`]. A folder without a note is being made
+//! folder, in the later ones, and in the log: see [`DeletedPrefix`]. A folder without a note is being made
 //! or removed, and counts for nothing. A note that cannot be decoded is never written again, and
 //! its folder stays.
 //!
@@ -30,7 +30,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use front::Front;
+pub use front::DeletedPrefix;
 pub(crate) use missing::note_folder_missing;
 pub use missing::noted_from;
 
@@ -42,7 +42,7 @@ use crate::{Log, data_keys, names};
 use vltava_protocol::error::Error;
 use vltava_protocol::json::{seal, unseal};
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
-use vltava_protocol::undo::{Cause, Note};
+use vltava_protocol::undo::{Cause, UndoManifest};
 
 const NOTE: &str = "undo";
 /// Beyond this number of folders, further deletions count as part of the last one.
@@ -64,7 +64,7 @@ pub struct Settings {
 }
 
 /// The note in a folder; none if it has none. One that cannot be decoded is the error `InvalidData`.
-pub fn read_note(files: &dyn Files, folder: &Path) -> io::Result<Option<Note>> {
+pub fn read_note(files: &dyn Files, folder: &Path) -> io::Result<Option<UndoManifest>> {
     match files.read(&folder.join(NOTE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => unseal(&read?).map(Some).map_err(|why| {
@@ -79,7 +79,7 @@ pub fn may_have_note(files: &dyn Files, folder: &Path) -> bool {
     !files.len(&folder.join(NOTE)).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-fn write_note(files: &dyn Files, folder: &Path, note: &Note) -> io::Result<()> {
+fn write_note(files: &dyn Files, folder: &Path, note: &UndoManifest) -> io::Result<()> {
     replace(files, &folder.join(NOTE), seal(note).as_bytes(), Durability::All)
 }
 
@@ -101,7 +101,7 @@ pub struct Folder {
     /// The time of the deletion or change that the folder was made for.
     pub since: Millis,
     /// The folder's note; none if that cannot be decoded.
-    pub note: Option<Note>,
+    pub note: Option<UndoManifest>,
 }
 
 impl Folder {
@@ -119,7 +119,7 @@ impl Folder {
         Ok(Some(Self { path: path.to_owned(), since, note }))
     }
 
-    /// See [`Note::kept_from`].
+    /// See [`UndoManifest::kept_from`].
     pub fn kept_from(&self) -> Option<i64> {
         self.note.as_ref()?.kept_from
     }
@@ -127,7 +127,7 @@ impl Folder {
 
 /// The time in the name `undo.TIME`.
 fn time_of(folder: &Path) -> Option<Millis> {
-    let (kind, time) = Kind::of_folder(folder.file_name()?.to_str()?)?;
+    let (kind, time) = Kind::parse_folder(folder.file_name()?.to_str()?)?;
     (kind == Kind::Undo).then_some(time)
 }
 
@@ -159,7 +159,7 @@ pub fn add_folder(
     files: &dyn Files,
     dir: &Path,
     folders: &mut Vec<Folder>,
-    mut note: Note,
+    mut note: UndoManifest,
 ) -> io::Result<()> {
     if let Some(last) = folders.last() {
         note.since = note.since.max(last.since.saturating_add(1));
@@ -197,8 +197,8 @@ fn is_needed(files: &dyn Files, dir: &Path, base: Offset, end: Offset) -> bool {
 impl Log {
     /// The note for an act at the time `since`, which deletes the records from the log start to
     /// `end`.
-    fn new_note(&self, since: Millis, end: Offset, cause: Cause) -> Note {
-        Note {
+    fn new_note(&self, since: Millis, end: Offset, cause: Cause) -> UndoManifest {
+        UndoManifest {
             topic: self.topic_partition.topic.clone(),
             partition: self.topic_partition.partition,
             since,

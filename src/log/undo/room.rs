@@ -12,7 +12,7 @@ use crate::kept::Kept;
 use crate::manager::LogManager;
 use crate::names::{self, DELETED, LOG, SEGMENT_SUFFIXES, SNAPSHOT};
 use vltava_protocol::types::TopicPartition;
-use vltava_protocol::undo::Note;
+use vltava_protocol::undo::UndoManifest;
 
 impl LogManager {
     /// The bytes that a partition is about to free: those of segments that wait for `file.delete.delay.ms`, and that no
@@ -82,7 +82,7 @@ impl LogManager {
         // The note is changed before the segments go, so that it never promises too much.
         if let Some(last) = to_delete.last() {
             let kept_from = first_kept.or(Some(last + 1));
-            let written = write_note(files, &kept.path, &Note { kept_from, ..note });
+            let written = write_note(files, &kept.path, &UndoManifest { kept_from, ..note });
             // A full disk may not take the note. That is an error only for a deleted topic: for
             // records that were deleted from a live log, the segments themselves show what is left.
             if is_deleted_topic {

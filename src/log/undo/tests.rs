@@ -58,7 +58,7 @@ fn an_act_finds_its_records_in_later_folders_and_in_the_log() {
         log.retain(0).unwrap();
     }
     let all = folders(&files, &log.dir()).unwrap();
-    let found = [0, 1].map(|act| Front::of(&files, &log.dir(), &all[act..], 7).unwrap());
+    let found = [0, 1].map(|act| DeletedPrefix::find(&files, &log.dir(), &all[act..], 7).unwrap());
     let found = found.map(|front| (front.offsets, Vec::from_iter(front.segments.into_keys())));
     assert_eq!(found, [(1..3, vec![0, 2]), (3..7, vec![2, 4, 6])]);
 }
@@ -84,7 +84,7 @@ fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
         let mut log = filled(&logs);
         log.note_deletion(Whole { topic_id: Uuid::ONE, ..Whole::default() }, 0).unwrap();
         let path = log.rename_for_delete(Uuid::ONE).unwrap();
-        logs.settle(&logs.note_deleted(0, path).unwrap(), 0).unwrap();
+        logs.check_deleted_log(&logs.note_deleted(0, path).unwrap(), 0).unwrap();
         files.crash_at(files.changes() + step);
         let is_done = restore(&logs).is_ok();
         for seed in 0..5 {
@@ -109,7 +109,8 @@ fn a_short_disk_takes_the_oldest_segments_and_counts_those_that_are_about_to_go(
     log.retain(0).unwrap();
     let at = log.topic_partition().clone();
     let dir = log.dir();
-    let left = || Front::of(&files, &dir, &folders(&files, &dir).unwrap(), 10).unwrap().offsets;
+    let left =
+        || DeletedPrefix::find(&files, &dir, &folders(&files, &dir).unwrap(), 10).unwrap().offsets;
     let give_up = |bytes| {
         logs.note_folders(0, &at);
         logs.give_up_oldest(&logs.kept()[0], bytes).unwrap();
@@ -150,7 +151,8 @@ fn the_kept_records_end_where_a_replica_has_begun_again() {
     let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
     let mut log = half_kept(&files);
     log.truncate_fully_and_start_at(50, 6).unwrap();
-    let front = Front::of(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 50).unwrap();
+    let front =
+        DeletedPrefix::find(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 50).unwrap();
     assert_eq!((front.offsets, front.taken_to), (1..4, 9));
 }
 
@@ -159,7 +161,8 @@ fn without_hard_links_the_note_stays_and_says_what_was_taken() {
     let files = MemoryFiles::new();
     let mut log = half_kept(&files);
     log.retain(0).unwrap();
-    let front = Front::of(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 9).unwrap();
+    let front =
+        DeletedPrefix::find(&files, &log.dir(), &folders(&files, &log.dir()).unwrap(), 9).unwrap();
     assert_eq!(front.offsets, 8..9);
 }
 

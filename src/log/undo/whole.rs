@@ -2,7 +2,7 @@
 //!
 //! This serves `vltava undo`. The log of a deleted topic stays for a while in a `-delete`
 //! directory, with a *note* that describes it ([`Whole`]). Records that were deleted from the start
-//! of a live log are in folders beside that log ([`Front`]).
+//! of a live log are in folders beside that log ([`DeletedPrefix`]).
 //!
 //! A log that is being restored keeps its note until it is ready. So after a crash at any step, the
 //! next opening goes on.
@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Front, NOTE, folders, read_note, remove, time_of, write_note};
+use super::{DeletedPrefix, NOTE, folders, read_note, remove, time_of, write_note};
 use crate::append::PendingAppend;
 use crate::files::{Files, read_exact_at, remove_if_there};
 use crate::kept::{Kept, Kind};
@@ -23,7 +23,7 @@ use crate::view::{LogOffsets, PartitionView};
 use crate::{Log, OpenOptions, data_keys, names, partition_metadata};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition, Uuid};
-use vltava_protocol::undo::{Cause, Note, Whole};
+use vltava_protocol::undo::{Cause, UndoManifest, Whole};
 
 /// The bytes that are copied at a time.
 const CHUNK: u64 = 1 << 20;
@@ -31,11 +31,11 @@ const CHUNK: u64 = 1 << 20;
 const ATTEMPTS_MAX: usize = 5;
 
 /// The note in `dir` and its details, if it is the note of a deleted topic.
-fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(Note, Whole)>> {
+fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(UndoManifest, Whole)>> {
     Ok(read_note(files, dir)?.and_then(with_whole))
 }
 
-fn with_whole(note: Note) -> Option<(Note, Whole)> {
+fn with_whole(note: UndoManifest) -> Option<(UndoManifest, Whole)> {
     let Cause::Topic(whole) = note.cause.clone() else { return None };
     Some((note, whole))
 }
@@ -128,7 +128,7 @@ impl LogManager {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, topic_partition);
             let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
-            let note = Note {
+            let note = UndoManifest {
                 topic: topic_partition.topic.clone(),
                 partition: topic_partition.partition,
                 since: now,
@@ -197,7 +197,7 @@ impl LogManager {
 
     /// Checks and syncs the kept log of a deleted topic, and adds its end offset and its last
     /// leader epoch to its note. Does nothing if the note has them already. Blocks on the disk.
-    pub fn settle(&self, kept: &Kept, now: Millis) -> Result<(), Error> {
+    pub fn check_deleted_log(&self, kept: &Kept, now: Millis) -> Result<(), Error> {
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
@@ -234,7 +234,7 @@ impl LogManager {
             write_note(
                 files,
                 &kept.path,
-                &Note { start: note.start, kept_from: note.kept_from, ..new },
+                &UndoManifest { start: note.start, kept_from: note.kept_from, ..new },
             )?;
         }
 
@@ -278,7 +278,7 @@ impl LogManager {
         write_note(
             files,
             &kept.path,
-            &Note { cause: Cause::Topic(Whole { is_complete: leads, ..whole }), ..note },
+            &UndoManifest { cause: Cause::Topic(Whole { is_complete: leads, ..whole }), ..note },
         )?;
         self.install(kept.log_dir, &kept.path, partition)?;
         self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
@@ -291,7 +291,7 @@ impl LogManager {
     ///
     /// `source_dir` and `log_dir` are the indexes of their log directories. The source's `offsets`
     /// are `None` while it is closed. If it deletes segments during the copy, the copy is repeated.
-    pub fn restore_front(
+    pub fn restore_deleted_prefix(
         &self,
         (source_dir, source, offsets): (usize, &TopicPartition, Option<LogOffsets>),
         since: Millis,
@@ -326,7 +326,7 @@ impl LogManager {
             data_keys::rebind(files, self.master_keys(), &staging, source, target)?;
             partition_metadata::write(files, &staging, topic_id)?;
             let high_watermark = offsets.high_watermark.max(front.offsets.end);
-            let note = Note {
+            let note = UndoManifest {
                 topic: target.topic.clone(),
                 partition: target.partition,
                 since,
@@ -354,7 +354,7 @@ impl LogManager {
         &self,
         log_dir: usize,
         partition: &TopicPartition,
-    ) -> io::Result<Option<(Note, Whole)>> {
+    ) -> io::Result<Option<(UndoManifest, Whole)>> {
         let Some((note, whole)) = whole_note(&**self.files(), &self.path_of(log_dir, partition)?)?
         else {
             return Ok(None);
@@ -375,7 +375,7 @@ impl LogManager {
     pub fn finish_restored(
         &self,
         (log_dir, log): (usize, &mut Log),
-        (note, whole): &(Note, Whole),
+        (note, whole): &(UndoManifest, Whole),
         committed: &[i64],
         leader_epoch: LeaderEpoch,
         now: Millis,
@@ -403,15 +403,15 @@ fn find_deleted_since(
     dir: &Path,
     since: Millis,
     log_start: Offset,
-) -> io::Result<Front> {
+) -> io::Result<DeletedPrefix> {
     let folders = folders(files, dir)?;
     let first = folders.iter().position(|folder| folder.since >= since && folder.note.is_some());
-    Front::of(files, dir, &folders[first.unwrap_or(folders.len())..], log_start)
+    DeletedPrefix::find(files, dir, &folders[first.unwrap_or(folders.len())..], log_start)
 }
 
 /// Puts the segments of `front` and their keys into the directory `staging`. They are hard-linked,
 /// except for the files that a log may write to: those of the log in `dir`, and the last one.
-fn gather(files: &dyn Files, front: &Front, dir: &Path, staging: &Path) -> io::Result<()> {
+fn gather(files: &dyn Files, front: &DeletedPrefix, dir: &Path, staging: &Path) -> io::Result<()> {
     files.create_dir(staging)?;
     let last = front.segments.keys().next_back();
     for (base, folder) in &front.segments {

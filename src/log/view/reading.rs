@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::slice::Form;
 use super::{End, PartitionView, ReadRange, RecordsSlice};
 use crate::files::page_cache::cached_only;
-use crate::scan::Found;
+use crate::scan::LocatedBatch;
 use crate::segment::Segment;
 use crate::txn_index::AbortedTxn;
 use crate::verify::Origin;
@@ -438,7 +438,7 @@ fn read_segment(
 /// bytes. `None` if not even `first` fits, unless `at_least_one` includes it anyway.
 fn whole_batches(
     segment: &Arc<Segment>,
-    first: &Found,
+    first: &LocatedBatch,
     limit: Limit,
     room: usize,
     at_least_one: bool,

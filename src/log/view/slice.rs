@@ -9,7 +9,7 @@ use crate::files::{File, read_exact_at};
 use crate::segment::Place;
 use crate::verify::Origin;
 use vltava_protocol::error::Error;
-use vltava_runtime::system::{Loan, system};
+use vltava_runtime::system::{PinnedPages, system};
 
 /// Below this size, the extra system calls for lending cached pages to a socket cost more than a
 /// copy.
@@ -107,7 +107,7 @@ impl RecordsSlice {
         from: usize,
         room: usize,
         buffer: &mut Vec<u8>,
-    ) -> io::Result<(usize, Option<Box<dyn Loan + '_>>)> {
+    ) -> io::Result<(usize, Option<Box<dyn PinnedPages + '_>>)> {
         let is_worth_lending = self.origin.is_some() && self.len - from >= LENT_BYTES_MIN;
         let mut loan = match self.file() {
             Some(file) if is_worth_lending && file.can_lend() => {
@@ -127,7 +127,7 @@ impl RecordsSlice {
         from: usize,
         room: usize,
         buffer: &mut Vec<u8>,
-        loan: Option<&mut dyn Loan>,
+        loan: Option<&mut dyn PinnedPages>,
     ) -> io::Result<usize> {
         let range = self.position + from as u64..self.position + self.len as u64;
         let file = &**self.file().ok_or(io::ErrorKind::Unsupported)?;

@@ -113,7 +113,8 @@ fn an_image_round_trips_through_records_and_a_snapshot() {
         image.provenance = Provenance { offset: 41, epoch: 7, timestamp: 3 };
         let contents = Contents { last_contained_log_timestamp: 3, ..Default::default() };
         let bytes = snapshot::encode(&image, &contents, 99).unwrap();
-        let (again, read) = snapshot::image(&bytes, SnapshotId::of(image.provenance)).unwrap();
+        let (again, read) =
+            snapshot::image(&bytes, SnapshotId::from_provenance(image.provenance)).unwrap();
         assert_eq!((again, read), (image, contents), "seed {seed}");
     }
 }

@@ -56,7 +56,7 @@ fn the_backup_round_trips_and_tolerates_damage() {
     let bytes = snapshot::encode(&image, &Contents::default(), 0).unwrap();
     store.save(&image, &bytes).unwrap();
     let (at, found) = store.load().unwrap();
-    assert_eq!((at, found), (SnapshotId::of(image.provenance), bytes.clone()));
+    assert_eq!((at, found), (SnapshotId::from_provenance(image.provenance), bytes.clone()));
 
     let big = vec![7; 600 << 10];
     let later =

@@ -67,7 +67,9 @@ async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientErr
     let mut wanted = Vec::new();
     let mut ineffective_denials = Vec::new();
     // Memberships in roles and rights to masked fields are never copied.
-    for acl in theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_of_tags()) {
+    for acl in
+        theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_about_masked_fields())
+    {
         // A denial for a role holds only for those who have the role here too.
         let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
         if applies_user_groups && acl.is_group_denial() && !holds_here {

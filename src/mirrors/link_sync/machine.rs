@@ -113,7 +113,7 @@ impl Written {
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
     ACL_TYPES.contains(&acl.resource_type)
         && acl.bound_role().is_none()
-        && !acl.is_of_tags()
+        && !acl.is_about_masked_fields()
         && filter.matches(&acl.resource_name)
 }
 

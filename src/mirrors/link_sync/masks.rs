@@ -111,6 +111,6 @@ pub(super) async fn copy_schemas_for_readers(
     }
 
     let released = doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id));
-    Doubts::of(context).settle(context, released);
+    Doubts::in_context(context).settle(context, released);
     ended
 }

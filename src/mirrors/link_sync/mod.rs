@@ -178,7 +178,7 @@ pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<Str
         vec![("owner".to_owned(), Some(owner::caller(link).principal.as_str().into()))];
     entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
 
-    let outcomes = Mirrors::of(context).copied.lock();
+    let outcomes = Mirrors::from_context(context).copied.lock();
     for part in Part::ALL {
         let is_shown = matches!(part, Part::Fence | Part::Offers) || is_on(link, part);
         if is_shown
@@ -204,7 +204,7 @@ pub(super) struct LinkSync<'a> {
 impl<'a> LinkSync<'a> {
     pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
         // The outcomes of rounds with the link's previous settings do not apply to the new ones.
-        let mut outcomes = Mirrors::of(context).copied.lock();
+        let mut outcomes = Mirrors::from_context(context).copied.lock();
         for ((name, _), (outcome, _)) in outcomes.iter_mut() {
             if *name == link.name {
                 *outcome = Outcome::default();
@@ -307,7 +307,7 @@ impl<'a> LinkSync<'a> {
     pub(super) async fn serve_readers(&self) {
         while self.link.is_on(SCHEMAS) {
             sleep(TICK).await;
-            let doubts = Doubts::of(self.context).take(self.context, &self.link.name);
+            let doubts = Doubts::in_context(self.context).take(self.context, &self.link.name);
             if doubts.is_empty() {
                 continue;
             }
@@ -354,7 +354,7 @@ impl<'a> LinkSync<'a> {
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
     fn is_silent(&self, topics: &[Mirrored]) -> bool {
         let since = self.context.clock.now() - SILENT_MS;
-        let progress = Mirrors::of(self.context).progress.lock();
+        let progress = Mirrors::from_context(self.context).progress.lock();
         let ids = topics.iter().flat_map(|(topic, _)| topic.registrations().map(|(id, _)| id));
         let last = ids.filter_map(|id| progress.get(&id)?.lock().contact_at).max();
         last.is_none_or(|last| last < since)
@@ -392,7 +392,7 @@ impl<'a> LinkSync<'a> {
     /// A client for this cluster that acts as the link's owner.
     fn here(&self) -> Cluster {
         let client_id = format!("mirror-copier-{}", self.link.name);
-        Registry::of(self.context.clone()).cluster(&owner::caller(self.link), client_id)
+        Registry::new(self.context.clone()).cluster(&owner::caller(self.link), client_id)
     }
 
     /// Rewinds the groups' offsets that are beyond a truncation or a stop. This needs no source.
@@ -502,7 +502,7 @@ impl<'a> LinkSync<'a> {
         let links = mirrors::links(&self.context.image());
         let name = &self.link.name;
 
-        let mut outcomes = Mirrors::of(self.context).copied.lock();
+        let mut outcomes = Mirrors::from_context(self.context).copied.lock();
         outcomes.retain(|(link_name, _), _| links.iter().any(|link| link.name == *link_name));
         let (last, failures) = outcomes.entry((name.clone(), part)).or_default();
         if let Some(why) = outcome.problem.as_ref()

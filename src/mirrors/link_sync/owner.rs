@@ -33,7 +33,7 @@ pub(super) fn caller(link: &Link) -> Caller {
     let owner = link.get(OWNER).and_then(|text| {
         let (address, principal) = text.split_once(' ')?;
         // The link stores no groups, and must not be a way round their denials.
-        let principal = Principal::of(principal).in_groups(Groups::default().partial());
+        let principal = Principal::parse(principal).in_groups(Groups::default().partial());
         Some(Caller { principal, address: address.parse().ok()? })
     });
     let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);

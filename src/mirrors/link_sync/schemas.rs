@@ -92,7 +92,7 @@ impl Reading {
                 self.cluster = answer.side.id;
                 self.key_bytes = answer.schemas.len();
                 self.check_size(Instant::now())?;
-                State::of_listing(&answer.schemas).map_err(ClientError::Protocol)?
+                State::from_listing(&answer.schemas).map_err(ClientError::Protocol)?
             }
             caught_up => caught_up.map(|()| self.state.clone())?,
         };
@@ -197,7 +197,7 @@ pub(crate) async fn before_start(
         store(context, link, &theirs, &context_of(&link.name), None, &mut Outcome::default())
             .await?
     } else {
-        Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?
+        Registry::new(context.clone()).state().await.ok_or(UNREADABLE)?
     };
     Ok(Lacking { incomplete: theirs.incomplete_in(&ours), conflicts: theirs.conflicts_in(&ours) })
 }
@@ -225,7 +225,7 @@ pub(super) async fn copy(
     // Without a prefix both clusters have the same subjects, so a schema must not return to its
     // origin.
     if link.prefix().is_none() {
-        let ours = Registry::of(context.clone()).state().await.ok_or(UNREADABLE)?;
+        let ours = Registry::new(context.clone()).state().await.ok_or(UNREADABLE)?;
         let mut missing = BTreeSet::new();
         for (_, step) in theirs.copies_for(&ours) {
             if let Ok(Some(request)) = step {
@@ -254,7 +254,7 @@ async fn store(
     only: Option<BTreeSet<String>>,
     outcome: &mut Outcome,
 ) -> Result<State, String> {
-    let registry = Registry::of(context.clone());
+    let registry = Registry::new(context.clone());
     let owner = owner::caller(link);
     let ours = registry.state().await.ok_or(UNREADABLE)?;
 

@@ -25,7 +25,7 @@ pub(crate) type Queues = BTreeMap<String, mpsc::Sender<(bool, oneshot::Sender<En
 /// Has the sync of `link` run a round, and returns its first problem.
 pub(crate) async fn run(context: &Context, link: &str, is_last: bool) -> Ended {
     let (sender, ended) = oneshot::channel();
-    let queue = Mirrors::of(context).wishes.lock().get(link).cloned();
+    let queue = Mirrors::from_context(context).wishes.lock().get(link).cloned();
     if !link_coordinator::is_here(context, &context.image()) {
         return Err(format!("The sync of the link '{link}' runs on another broker. Try again."));
     }
@@ -41,7 +41,7 @@ impl<'a> LinkSync<'a> {
     pub(crate) async fn serve_switches(&self) {
         let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
         {
-            let mut queues = Mirrors::of(self.context).wishes.lock();
+            let mut queues = Mirrors::from_context(self.context).wishes.lock();
             queues.retain(|_, queue| !queue.is_closed());
             queues.insert(self.link.name.clone(), sender);
         }

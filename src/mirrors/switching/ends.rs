@@ -92,8 +92,12 @@ fn copied_end(
     replica: &Replica,
     serial: i64,
 ) -> Result<Offset, String> {
-    let shared_progress =
-        Mirrors::of(context).progress.lock().get(&replica.id).cloned().unwrap_or_default();
+    let shared_progress = Mirrors::from_context(context)
+        .progress
+        .lock()
+        .get(&replica.id)
+        .cloned()
+        .unwrap_or_default();
     let progress = shared_progress.lock();
     let stored = mirrors::stored(image, replica.id.topic_id, replica.id.partition);
     if let Some(why) = stored.failure.or_else(|| progress.problem.clone()) {

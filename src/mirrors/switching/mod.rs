@@ -152,7 +152,7 @@ fn brokers(context: &Context, image: &Image) -> BrokersAnswer {
     if let Some(link) = &answer.side.moved_to {
         answer.remarks.push(format!("the cluster sends its clients on to the source of '{link}'"));
     }
-    answer.remarks.extend(problems::of_switches(image));
+    answer.remarks.extend(problems::switch_notice(image));
 
     for broker in image.cluster.alive_brokers() {
         for listener in &broker.listeners {
@@ -190,7 +190,7 @@ async fn mirrored_from(
 /// Sends a request to this broker's schema registry as the caller, once the registry has caught up.
 /// Returns the body of the response, as an error unless its status is 200.
 async fn ask_registry(call: &Call, method: &str, path: &str, body: &str) -> Result<String, String> {
-    let registry = Registry::of(call.context.clone());
+    let registry = Registry::new(call.context.clone());
     registry.state().await.ok_or("This broker cannot catch up with the schemas topic.")?;
     let caller = Caller {
         principal: call.session.authentication.with_groups(),

@@ -55,7 +55,7 @@ pub(super) async fn all(
 /// stays the same. `None` if connecting fails, or has just failed.
 pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connection>> {
     let link = mirrors::link(&context.image(), name)?;
-    let mut successor = Mirrors::of(context).successor.lock().await;
+    let mut successor = Mirrors::from_context(context).successor.lock().await;
     if successor.failed_at.is_some_and(|failed_at| failed_at.elapsed() < PAUSE) {
         return None;
     }

@@ -59,7 +59,7 @@ fn millis(duration: Duration) -> Millis {
 
 impl Fingerprint {
     /// The fingerprint of a secret together with its account and its server.
-    pub fn of(parts: &[impl AsRef<[u8]>]) -> Self {
+    pub fn new(parts: &[impl AsRef<[u8]>]) -> Self {
         static KEY: LazyLock<hmac::Key> = LazyLock::new(|| {
             // Not from `random`: in a seeded run, the first caller would shift all later numbers.
             hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())

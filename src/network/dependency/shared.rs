@@ -242,7 +242,7 @@ impl Attempt {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let end = Instant::now() + Duration::from_millis(TURN_MS.unsigned_abs());
         // The fingerprint has a random key, so no other attempt of any node gets the same id.
-        let unique = Fingerprint::of(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
+        let unique = Fingerprint::new(&[COUNT.fetch_add(1, Ordering::Relaxed).to_be_bytes()]);
         let holder = hash(&[&unique.0]);
 
         let mut pauses = WAITING;

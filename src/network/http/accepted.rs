@@ -56,7 +56,7 @@ impl Certified {
     ) -> Result<Self, String> {
         let principal = tls.principal(Some(chain))?;
         let groups = tls.groups(Some(chain))?;
-        Ok(Self { principal, groups, tls, chain: tls::PeerChain::of(Some(chain)) })
+        Ok(Self { principal, groups, tls, chain: tls::PeerChain::new(Some(chain)) })
     }
 
     /// Fails if the certificate has been revoked since the handshake.

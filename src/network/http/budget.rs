@@ -6,7 +6,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use super::pool::{Held, Pool};
+use super::pool::{Pool, Reservation};
 use super::workers::{Job, Workers};
 
 const UNIT_BYTES: usize = 512 << 20;
@@ -39,7 +39,7 @@ struct Pools {
 
 impl Budget {
     /// The budget for the memory that this process may take.
-    pub fn of_this_process() -> Self {
+    pub fn for_this_process() -> Self {
         static MEMORY: LazyLock<usize> = LazyLock::new(vltava_runtime::system::memory_limit);
         Self::new(*MEMORY)
     }
@@ -90,22 +90,22 @@ pub struct Share {
 
 impl Share {
     /// Slots for concurrent requests.
-    pub fn requests(&self) -> Held {
+    pub fn requests(&self) -> Reservation {
         self.budget.0.requests.empty(&self.user)
     }
 
     /// Memory for the bytes of a body.
-    pub fn bodies(&self) -> Held {
+    pub fn bodies(&self) -> Reservation {
         self.budget.0.bodies.empty(&self.user)
     }
 
     /// Memory for everything that a request parses from its body.
-    pub fn parsed(&self) -> Held {
+    pub fn parsed(&self) -> Reservation {
         self.budget.0.parsed.empty(&self.user)
     }
 
     /// Memory for a response until it is sent. Do not wait for this memory: the response is already allocated.
-    pub fn answers(&self) -> Held {
+    pub fn answers(&self) -> Reservation {
         self.budget.0.answers.empty(&self.user)
     }
 

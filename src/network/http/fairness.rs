@@ -36,9 +36,10 @@ impl FairScheduler {
     /// long as that poll took.
     pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
-        let turn = self
-            .users
-            .of(user, || Turn { next: Mutex::new(Instant::now()), _present: self.present.clone() });
+        let turn = self.users.get_or_insert_with(user, || Turn {
+            next: Mutex::new(Instant::now()),
+            _present: self.present.clone(),
+        });
 
         loop {
             let next_poll_at = turn.next.lock().await;

@@ -35,7 +35,7 @@ pub use fairness::FairScheduler;
 pub use head::Head;
 pub use listener::{Listener, Service};
 pub use pace::Peer;
-pub use pool::{Held, PerKey, Pool};
+pub use pool::{PerKey, Pool, Reservation};
 pub use server::{Body, Handler, Limits, Reply, serve};
 pub use upload::{Unread, Upload, check_start, make_room};
 pub use url::{Url, unescaped};

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::{Held, Limits, Stream};
+use super::{Limits, Reservation, Stream};
 
 /// The most bytes of one read. hyper doubles its buffer whenever a read fills it, and that begins at 8 KiB.
 const READ_BYTES: usize = 8_000;
@@ -137,7 +137,7 @@ pub(super) struct Paced {
     pub(super) peer: Peer,
     pub(super) pace: Arc<Mutex<Pace>>,
     /// The permit that a connection holds once its buffer has grown for a long request head.
-    pub(super) long_head: Held,
+    pub(super) long_head: Reservation,
 }
 
 impl Paced {

@@ -20,7 +20,7 @@ impl<T> Default for PerKey<T> {
 
 impl<T> PerKey<T> {
     /// The value of `key`, created with `make` if the key is not in use.
-    pub fn of(&self, key: &str, make: impl FnOnce() -> T) -> Arc<T> {
+    pub fn get_or_insert_with(&self, key: &str, make: impl FnOnce() -> T) -> Arc<T> {
         let mut values = self.0.lock();
         if let Some(value) = values.get(key).and_then(Weak::upgrade) {
             return value;
@@ -44,7 +44,7 @@ impl<T> PerKey<T> {
 pub struct Pool {
     pool_permits: Arc<Semaphore>,
     share: usize,
-    /// The amount of each [`Held`] that is not counted, so that large requests never lock small ones out.
+    /// The amount of each [`Reservation`] that is not counted, so that large requests never lock small ones out.
     free: usize,
     users: PerKey<Semaphore>,
 }
@@ -61,9 +61,9 @@ impl Pool {
     }
 
     /// An empty reservation for `user`.
-    pub fn empty(&self, user: &str) -> Held {
-        let user_permits = self.users.of(user, || Semaphore::new(self.share));
-        Held {
+    pub fn empty(&self, user: &str) -> Reservation {
+        let user_permits = self.users.get_or_insert_with(user, || Semaphore::new(self.share));
+        Reservation {
             pool_permits: self.pool_permits.clone(),
             user_permits,
             share: self.share,
@@ -74,7 +74,7 @@ impl Pool {
 }
 
 /// A reservation in a [`Pool`], released when dropped.
-pub struct Held {
+pub struct Reservation {
     pool_permits: Arc<Semaphore>,
     user_permits: Arc<Semaphore>,
     share: usize,
@@ -82,7 +82,7 @@ pub struct Held {
     taken: usize,
 }
 
-impl Held {
+impl Reservation {
     /// The reserved amount.
     pub const fn amount(&self) -> usize {
         self.taken + self.free
@@ -135,7 +135,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -168,10 +168,12 @@ mod tests {
     #[test]
     fn keys_without_users_are_forgotten() {
         let pool_permits = PerKey::default();
-        let kept = pool_permits.of("kept", || 1);
-        (0..30_000).for_each(|number| drop(pool_permits.of(&number.to_string(), || 2)));
+        let kept = pool_permits.get_or_insert_with("kept", || 1);
+        (0..30_000)
+            .for_each(|number| drop(pool_permits.get_or_insert_with(&number.to_string(), || 2)));
         assert!(
-            Arc::ptr_eq(&kept, &pool_permits.of("kept", || 3)) && pool_permits.0.lock().len() < 100
+            Arc::ptr_eq(&kept, &pool_permits.get_or_insert_with("kept", || 3))
+                && pool_permits.0.lock().len() < 100
         );
     }
 }

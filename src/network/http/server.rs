@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::pace::{Pace, Paced, Peer};
-use super::{Head, Held, Pool, Stream, Upload, explain};
+use super::{Head, Pool, Reservation, Stream, Upload, explain};
 
 /// A response body is sent in pieces of this size.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -176,7 +176,7 @@ pub async fn serve(
 pub(super) async fn serve_within(
     stream: Box<dyn Stream>,
     limits: Limits,
-    long_head: Held,
+    long_head: Reservation,
     handler: &Handler<'_>,
 ) -> Result<(), String> {
     // `pace` tracks the phase of the connection and its deadline. The stream and `respond` update it.

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::Head;
 use super::pace::Peer;
-use super::pool::{Held, Pool};
+use super::pool::{Pool, Reservation};
 
 /// The most bytes that are decompressed at a time.
 const UNPACKED_BYTES: usize = 32 << 10;
@@ -134,7 +134,7 @@ impl Upload {
     /// afterwards.
     pub async fn read_json(
         self,
-        room: &mut Held,
+        room: &mut Reservation,
         bytes_max: usize,
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
@@ -147,7 +147,7 @@ impl Upload {
     /// of the user's memory share. Waiting for the memory and reading may each take `time_max`.
     async fn read_within(
         mut self,
-        reservation: &mut Held,
+        reservation: &mut Reservation,
         bytes_max: usize,
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
@@ -184,7 +184,7 @@ impl Upload {
 
 /// Grows the reservation `room` to `bytes`, for a body of unknown size. Once the body is no longer small, waits for
 /// `likely` bytes. Grows further only if memory is free, so that two bodies cannot deadlock.
-pub async fn make_room(room: &mut Held, bytes: usize, likely: usize) -> Result<(), Unread> {
+pub async fn make_room(room: &mut Reservation, bytes: usize, likely: usize) -> Result<(), Unread> {
     if bytes > room.amount() && room.is_empty() {
         room.wait_for(bytes.max(likely)).await;
     }

@@ -278,7 +278,7 @@ impl Login {
         };
 
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
-        let credential = Fingerprint::of(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
+        let credential = Fingerprint::new(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
         self.dependency.admit(credential).map_err(failed)?;
 
         let unproven = request.login(None, now_ms);

@@ -359,7 +359,7 @@ impl Directory {
         let mut last_right = last_right.map_err(|trouble| no_answer(name, &trouble))?;
 
         // `age` is the time since this password was confirmed, if it is the last right one.
-        let credential = Fingerprint::of(&[entry, password]);
+        let credential = Fingerprint::new(&[entry, password]);
         let age =
             last_right.filter(|(same, _)| *same == credential).map(|(_, time)| time.elapsed());
         let Settings { refresh, retry_timeout, .. } = self.settings;

@@ -119,7 +119,7 @@ impl Attempts<'_> {
         let mut is_first = true;
         loop {
             let password = secret.value(dependency).await;
-            let fingerprint = Fingerprint::of(&[PASSWORD, name, &password]);
+            let fingerprint = Fingerprint::new(&[PASSWORD, name, &password]);
             let account = Account { name, password: &password, fingerprint };
             let outcome = match self.admit(account) {
                 // The refusal of this password has ended, perhaps because another node has succeeded

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
 use super::identity::Identities;
-use super::outlook::{Outlook, Role};
+use super::outlook::{ExpiryReport, Role};
 use super::server::{named_authorities, trust_in};
 use super::settings::{Files, Settings};
 use super::trust::Trust;
@@ -104,7 +104,7 @@ impl Client {
 
     /// Adds to `outlook` the certificates that expire soon, and the changed files that are refused, of
     /// all watched clients of this process. Does blocking file I/O.
-    pub fn look_ahead(outlook: &mut Outlook) {
+    pub fn look_ahead(outlook: &mut ExpiryReport) {
         let watched = WATCHED.lock().clone();
         for (client, user, role) in watched {
             let Some(client) = client.upgrade() else { continue };

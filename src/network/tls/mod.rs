@@ -45,7 +45,7 @@ mod tests;
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
 pub(crate) use curves::{is_es512_signature, padded};
-pub use outlook::{Outlook, Role};
+pub use outlook::{ExpiryReport, Role};
 pub use pem::private_key;
 pub use revoked_peer::PeerChain;
 pub use server::{Ending, Server};

@@ -13,7 +13,7 @@ use super::name::Name;
 use super::path::Peer;
 use super::trust::Trust;
 use vltava_protocol::der::time;
-use vltava_protocol::problems::{Code, Problem, Severity, Strands};
+use vltava_protocol::problems::{AffectedNodes, Code, Problem, Severity};
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 
@@ -36,7 +36,7 @@ pub enum Role {
 }
 
 /// Collects the findings of all users of TLS, so that a file which they share is named once.
-pub struct Outlook {
+pub struct ExpiryReport {
     now_s: i64,
     /// By code and text: the users, and the greatest role among them.
     found: BTreeMap<(Code, String), (BTreeSet<String>, Role)>,
@@ -44,7 +44,7 @@ pub struct Outlook {
     refused: BTreeMap<String, (BTreeSet<String>, bool)>,
 }
 
-impl Outlook {
+impl ExpiryReport {
     /// No findings yet.
     pub const fn at(now: Millis) -> Self {
         Self { now_s: now / 1_000, found: BTreeMap::new(), refused: BTreeMap::new() }
@@ -186,7 +186,7 @@ impl Outlook {
                 match role {
                     Role::Link | Role::Outbound => finding.severity = Severity::Attention,
                     Role::Listener => {}
-                    Role::Nodes => finding.strands = Some(Strands::All),
+                    Role::Nodes => finding.strands = Some(AffectedNodes::All),
                 }
             }
             problems.push(finding);
@@ -196,7 +196,7 @@ impl Outlook {
             let text = format!(
                 "changed certificates or security settings are refused, and the old ones stay in use: {why}"
             );
-            let strands = (!allows_restart).then_some(Strands::Itself);
+            let strands = (!allows_restart).then_some(AffectedNodes::Itself);
             problems.push(Problem { strands, ..problem(Code::RenewalRefused, &text, users) });
         }
         problems

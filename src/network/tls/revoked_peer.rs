@@ -14,7 +14,7 @@ pub struct PeerChain(Vec<CertificateDer<'static>>);
 
 impl PeerChain {
     /// Copies the certificates of a connection, which may have none.
-    pub fn of(chain: Option<&[CertificateDer<'static>]>) -> Self {
+    pub fn new(chain: Option<&[CertificateDer<'static>]>) -> Self {
         Self(chain.unwrap_or_default().iter().take(1 + SENT_MAX).cloned().collect())
     }
 

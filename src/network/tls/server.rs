@@ -13,7 +13,7 @@ use rustls::time_provider::TimeProvider;
 
 use super::certificate::Certificate;
 use super::identity::Identities;
-use super::outlook::{Outlook, Role};
+use super::outlook::{ExpiryReport, Role};
 use super::path::Peer;
 use super::revocation::Revocations;
 use super::rules::Rules;
@@ -164,7 +164,7 @@ impl Server {
 
     /// Adds to `outlook` this listener's certificates that expire soon, and its changed files if they
     /// would be refused. `user` names the listener. Does blocking file I/O.
-    pub fn look_ahead(&self, user: &str, role: Role, outlook: &mut Outlook) {
+    pub fn look_ahead(&self, user: &str, role: Role, outlook: &mut ExpiryReport) {
         let loaded = self.current.load();
         outlook.add_stores(user, role, &loaded.identities, &loaded.trust);
         if let Err(Refused { why, allows_restart }) = self.renewal() {

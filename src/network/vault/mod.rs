@@ -52,7 +52,7 @@ pub struct Vault {
 impl Vault {
     /// Returns the Vault that a node's settings and the variables of this process name. The last one is
     /// reused if its settings are the same. Sends no request.
-    pub fn of(settings: &Map) -> Result<Arc<Self>, String> {
+    pub fn shared(settings: &Map) -> Result<Arc<Self>, String> {
         let settings = Settings::read(settings, &|name| std::env::var(name).ok())?;
         let mut last = LAST.lock();
         if let Some(last) = last.as_ref().filter(|last| last.session.settings == settings) {
@@ -154,7 +154,7 @@ fn not_kv(path: &str) -> Failure {
 
 /// Reads the secret of a reference `${vault:PATH:KEY}`, and retries for a while if Vault is away. Blocks the thread.
 pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
-    let vault = Vault::of(settings)?;
+    let vault = Vault::shared(settings)?;
     wait_for(async {
         let deadline = Instant::now() + vault.session.settings.retry_time;
         let mut backoff = BACKOFF;
@@ -177,7 +177,7 @@ pub fn read_secret(settings: &Map, path: &str) -> Result<Map, String> {
 /// Has the transit engine of the Vault in `settings` decrypt each of `texts`, which are encrypted keys
 /// such as `vault:v1:…`. Returns a key or a failure for each, in the same order, without retries.
 pub async fn unwrap_keys(settings: &Map, texts: &[String]) -> Vec<Result<Vec<u8>, Failure>> {
-    let vault = match Vault::of(settings) {
+    let vault = match Vault::shared(settings) {
         Ok(vault) => vault,
         Err(why) => return vec![Err(Failure::Unknown(why)); texts.len()],
     };

@@ -43,7 +43,7 @@ impl Watch {
 
     /// Whether the last login that has succeeded was with this id.
     pub(super) fn has_used(&self, id: &str) -> bool {
-        self.used.lock().as_ref().is_some_and(|used| used.id == Fingerprint::of(&[id]))
+        self.used.lock().as_ref().is_some_and(|used| used.id == Fingerprint::new(&[id]))
     }
 
     /// Notes an accepted id, with the answer to its look-up.
@@ -51,7 +51,7 @@ impl Watch {
         let [made, end] =
             ["creation_time", "expiration_time"].map(|name| time(&answer["data"][name]));
         let life = made.zip(end).map(<[Millis; 2]>::from);
-        *self.used.lock() = Some(Used { id: Fingerprint::of(&[id]), life });
+        *self.used.lock() = Some(Used { id: Fingerprint::new(&[id]), life });
     }
 
     /// Returns the id's remaining time, but only in the last third of its life. Another program

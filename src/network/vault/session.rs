@@ -202,7 +202,7 @@ impl Session {
         };
         let why = format!("the token in {source} is not valid");
         // A token locks nothing, and a valid one may only lack the right to look itself up. So it is never held back.
-        self.dependency.refused(Fingerprint::of(&[token]), PAUSE, &why);
+        self.dependency.refused(Fingerprint::new(&[token]), PAUSE, &why);
 
         let mut state = self.state.lock();
         let since = *state.dead_since.get_or_insert_with(Instant::now);
@@ -320,7 +320,7 @@ impl Session {
         };
 
         let path = format!("auth/{}/login", self.settings.login_path);
-        let credential = Fingerprint::of(&[&self.settings.address, &path, &body.to_string()]);
+        let credential = Fingerprint::new(&[&self.settings.address, &path, &body.to_string()]);
         self.dependency.admit(credential).map_err(Failure::Refused)?;
         // Failed logins lock an AppRole, so the nodes take turns and share their refusals.
         let mut attempt = match &self.settings.login {

@@ -14,7 +14,7 @@ use super::PAUSE;
 use super::machine::progress::{Progress, Reading};
 use crate::connections::to_brokers;
 use crate::parts::NodeParts;
-use vltava_groups::request::{GroupReply, GroupRequest, Surveyed};
+use vltava_groups::request::{GroupReply, GroupRequest, GroupSummary};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::{Millis, NONE, NodeId};
@@ -69,7 +69,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
         });
         let (problems, next_progress) = judging.await.unwrap_or_default();
         progress = next_progress;
-        parts.context.outlook.post("groups", problems);
+        parts.context.health_checks.post("groups", problems);
     }
 }
 
@@ -78,7 +78,10 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 ///
 /// These are the offsets of topics to which members subscribe, and all offsets of an empty group
 /// that has committed recently enough to come back.
-fn readings_by_leader(parts: &NodeParts, groups: Vec<Surveyed>) -> BTreeMap<NodeId, Vec<Reading>> {
+fn readings_by_leader(
+    parts: &NodeParts,
+    groups: Vec<GroupSummary>,
+) -> BTreeMap<NodeId, Vec<Reading>> {
     let image = parts.image.load_full();
     // Half of the time for which the offsets are kept: by default that covers a weekend.
     let abandoned_before =

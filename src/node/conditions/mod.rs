@@ -55,11 +55,12 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
 
 async fn run(parts: Arc<NodeParts>) {
     let mut disks = disks::Disks::new(&parts);
-    let disk_checks = parts.context.outlook.keep("disks", STALE_AFTER, async || {
-        let (present, upcoming) = disks.check(&parts).await;
-        update_ledger(&parts, present);
-        (upcoming, DISK_CHECK_INTERVAL)
-    });
+    let disk_checks =
+        parts.context.health_checks.run_repeatedly("disks", STALE_AFTER, async || {
+            let (present, upcoming) = disks.check(&parts).await;
+            update_ledger(&parts, present);
+            (upcoming, DISK_CHECK_INTERVAL)
+        });
     tokio::join!(
         disk_checks,
         security::watch(&parts),
@@ -79,11 +80,11 @@ fn is_real(parts: &NodeParts) -> bool {
 fn update_ledger(parts: &NodeParts, disk_problems: Vec<Problem>) {
     let conditions = &parts.features.conditions;
     let mut findings = disk_problems;
-    findings.extend(parts.context.outlook.problems());
+    findings.extend(parts.context.health_checks.problems());
     findings.extend(conditions.present_problems.lock().iter().cloned());
-    findings.extend(problems::of_quorum(&parts.context));
+    findings.extend(problems::quorum_problems(&parts.context));
     if is_real(parts) {
-        findings.extend(vltava_client::problems::of_services());
+        findings.extend(vltava_client::problems::service_problems());
     }
 
     let changes = conditions.ledger.lock().step(findings, parts.clock.monotonic());
@@ -112,12 +113,12 @@ fn report_change(parts: &NodeParts, change: &Change) {
         (None, _) => tracing::warn!(code, "{}", problem.text),
     }
 
-    let mut event = Kind::Condition.event(text).of_node(id);
+    let mut event = Kind::Condition.event(text).with_node(id);
     if let Some(group) = &problem.group {
-        event = event.of_group(group);
+        event = event.with_group(group);
     }
     if let Some(topic) = topic {
-        event = event.of_topic(topic);
+        event = event.with_topic(topic);
     }
     parts.context.history.recorder.record(event);
 }
@@ -125,7 +126,8 @@ fn report_change(parts: &NodeParts, change: &Change) {
 /// The metrics of raised conditions, and of the tenants' use of the disks.
 pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
     let ledger = parts.features.conditions.ledger.lock();
-    let samples = Code::ALL.map(|code| Sample::of("code", code.name(), ledger.count(code) as f64));
+    let samples =
+        Code::ALL.map(|code| Sample::labelled("code", code.name(), ledger.count(code) as f64));
     let mut families = vec![Family::gauges(
         "vltava_conditions",
         "The conditions that this node has raised.",

@@ -10,8 +10,8 @@ use super::{PAUSE, STALE_AFTER};
 use crate::parts::NodeParts;
 use vltava_client::Route;
 use vltava_client::problems::try_connecting;
-use vltava_network::tls::{Client, Outlook, Role};
-use vltava_protocol::problems::{Code, Problem, Strands};
+use vltava_network::tls::{Client, ExpiryReport, Role};
+use vltava_protocol::problems::{AffectedNodes, Code, Problem};
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_runtime::blocking::spawn_blocking;
 
@@ -26,15 +26,15 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
         return;
     }
 
-    let results = &parts.context.outlook;
-    let certificates = results.keep("certificates", STALE_AFTER, async || {
+    let results = &parts.context.health_checks;
+    let certificates = results.run_repeatedly("certificates", STALE_AFTER, async || {
         let parts = parts.clone();
         let problems = spawn_blocking(move || check_certificates(&parts)).await.unwrap_or_default();
         (problems, PAUSE)
     });
 
     let mut has_just_started = true;
-    let trials = results.keep("connections", TRIAL_STALE_AFTER, async || {
+    let trials = results.run_repeatedly("connections", TRIAL_STALE_AFTER, async || {
         // At the start, the node's own first connections serve as the trial.
         if std::mem::take(&mut has_just_started) {
             return (Vec::new(), TRIAL_INTERVAL);
@@ -50,7 +50,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
     let features = &parts.features;
     // `outlook` collects the findings about all certificates.
-    let mut outlook = Outlook::at(parts.clock.now());
+    let mut outlook = ExpiryReport::at(parts.clock.now());
 
     let listeners: Vec<_> = parts
         .bound
@@ -130,5 +130,5 @@ async fn try_node(
 
     let why = try_connecting(route, &address, &format!("node-{}", parts.config.node_id())).await?;
     let text = format!("a new connection to the listener {listener} of node {id} fails: {why}");
-    Some(Problem { strands: Some(Strands::Itself), ..Code::ConnectionRefused.problem(text) })
+    Some(Problem { strands: Some(AffectedNodes::Itself), ..Code::ConnectionRefused.problem(text) })
 }

@@ -18,13 +18,13 @@ pub(super) async fn watch(parts: &NodeParts) {
     let context = &parts.context;
     let mut had_problems = false;
     while parts.config.is_broker() {
-        tenants::look(context).await;
+        tenants::enforce_limits(context).await;
 
         let problems: Vec<_> = context.tenants.usage().iter().filter_map(check_usage).collect();
         let has_problems = !problems.is_empty();
         // An empty list is published only to withdraw earlier warnings.
         if had_problems || has_problems {
-            context.outlook.post("tenants", problems);
+            context.health_checks.post("tenants", problems);
         }
         had_problems = has_problems;
 
@@ -45,7 +45,7 @@ fn check_usage(tenant: &Tenant) -> Option<Problem> {
         "has used nine tenths of its disk space"
     };
     let text = format!("the tenant '{}' {state}: see `vltava tenants`", tenant.prefix);
-    Some(Code::TenantFills.problem(text).of_topic(&tenant.prefix, format!("a tenant {state}")))
+    Some(Code::TenantFills.problem(text).with_topic(&tenant.prefix, format!("a tenant {state}")))
 }
 
 /// The metrics of each tenant's size on this broker, and of its limit.
@@ -53,7 +53,7 @@ pub(super) fn families(parts: &NodeParts) -> [Family; 2] {
     let tenants = parts.context.tenants.usage();
     let family = |name, help, value: fn(&Tenant) -> Option<u64>| {
         let samples = tenants.iter().filter_map(|tenant| {
-            Some(Sample::of("prefix", tenant.prefix.clone(), value(tenant)? as f64))
+            Some(Sample::labelled("prefix", tenant.prefix.clone(), value(tenant)? as f64))
         });
         Family::gauges(name, help, samples)
     };

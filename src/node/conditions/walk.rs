@@ -50,7 +50,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
         }
         restart_counts.push_back((now, restarts));
 
-        parts.context.outlook.post("walk", warnings);
+        parts.context.health_checks.post("walk", warnings);
     }
 }
 
@@ -120,7 +120,7 @@ fn check_transactions(parts: &NodeParts) -> Option<Problem> {
 
     let headline = "a transaction is open beyond every timeout";
     let text = format!("{headline}: see `vltava why lso {place}`");
-    Some(Code::TransactionHangs.problem(text).of_topic(&place.topic, headline))
+    Some(Code::TransactionHangs.problem(text).with_topic(&place.topic, headline))
 }
 
 /// Returns a problem if the healer reports something that it cannot repair.

@@ -99,7 +99,7 @@ fn broker_states(image: &Image) -> Family {
         .cluster
         .brokers
         .iter()
-        .map(|(id, broker)| Sample::of("broker", id, state_number(broker)));
+        .map(|(id, broker)| Sample::labelled("broker", id, state_number(broker)));
     Family::gauges(
         "kafka_controller_kafkacontroller_brokerregistrationstate",
         "10 for a broker that does not serve, 20 for one that is about to stop, and else 30.",

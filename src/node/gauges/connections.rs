@@ -32,11 +32,15 @@ impl Rates {
     /// advances the rates of accepted and closed connections to the present.
     pub(super) fn families(&self, parts: &NodeParts) -> Vec<Family> {
         let listeners = self.read_listeners(parts, parts.clock.monotonic());
-        let pauses = listeners
-            .iter()
-            .map(|listener| Sample::of("listener", &listener.name, listener.paused_ns as f64));
+        let pauses = listeners.iter().map(|listener| {
+            Sample::labelled("listener", &listener.name, listener.paused_ns as f64)
+        });
         let expiries = listeners.iter().filter_map(|listener| {
-            Some(Sample::of("listener", &listener.name, listener.certificate_expires_at? as f64))
+            Some(Sample::labelled(
+                "listener",
+                &listener.name,
+                listener.certificate_expires_at? as f64,
+            ))
         });
 
         let mut families = vec![
@@ -102,8 +106,8 @@ impl Rates {
             let closed = totals.accepted.saturating_sub(count as u64);
             let [accepting, closing] = rates.entry(name.clone()).or_default();
             listeners.push(Listener {
-                accepted_per_second: accepting.of(totals.accepted, now),
-                closed_per_second: closing.of(closed, now),
+                accepted_per_second: accepting.per_second(totals.accepted, now),
+                closed_per_second: closing.per_second(closed, now),
                 name,
                 count,
                 accepted: totals.accepted,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::lags::{Group, Lag, NoLag, Position};
 use super::{flag, samples_by};
-use vltava_groups::request::Surveyed;
+use vltava_groups::request::GroupSummary;
 use vltava_metrics::{Column, Family, Page, Sample, Table};
 
 /// The states of classic groups, with Kafka's names of their series.
@@ -99,7 +99,10 @@ pub(super) fn page(
     Page { families, tables: progress.tables.into() }
 }
 
-fn with_protocol<'a>(groups: &'a [Group], protocol: &'a str) -> impl Iterator<Item = &'a Surveyed> {
+fn with_protocol<'a>(
+    groups: &'a [Group],
+    protocol: &'a str,
+) -> impl Iterator<Item = &'a GroupSummary> {
     groups.iter().map(|group| &group.surveyed).filter(move |group| group.protocol == protocol)
 }
 
@@ -130,7 +133,7 @@ fn coordinator_families(groups: &[Group], offset_count: usize) -> [Family; 6] {
         Family::gauges(&format!("kafka_server_group_coordinator_metrics_{name}"), help, samples)
     };
     let by_protocol = PROTOCOLS
-        .map(|name| Sample::of("protocol", name, with_protocol(groups, name).count() as f64));
+        .map(|name| Sample::labelled("protocol", name, with_protocol(groups, name).count() as f64));
     let classic_states = STATES.map(|(_, state)| state);
 
     [
@@ -166,7 +169,7 @@ fn count_by_state(groups: &[Group], protocol: &str, states: &[&str]) -> Vec<Samp
         .map(|state| {
             let in_state = with_protocol(groups, protocol)
                 .filter(|group| group.state.eq_ignore_ascii_case(state));
-            Sample::of("state", state, in_state.count() as f64)
+            Sample::labelled("state", state, in_state.count() as f64)
         })
         .collect()
 }
@@ -241,7 +244,7 @@ mod tests {
 
     #[test]
     fn groups_are_counted_by_state_and_offsets_shown_by_partition() {
-        let group = |id: &str, state, offsets: &[(i32, i64)]| Surveyed {
+        let group = |id: &str, state, offsets: &[(i32, i64)]| GroupSummary {
             group_id: id.into(),
             state,
             protocol: match state {

@@ -18,7 +18,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     let bytes_of_kind = |kind: Kind| {
         let bytes: u64 =
             set_aside.iter().filter(|kept| kept.kind == kind).map(|kept| kept.bytes).sum();
-        Sample::of("kind", kind.name(), bytes as f64)
+        Sample::labelled("kind", kind.name(), bytes as f64)
     };
     let comparer = parts.context.comparer.iter();
     let counts = comparer.clone().flat_map(|comparer| comparer.counts());
@@ -40,7 +40,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::counters(
             "vltava_replica_comparisons_total",
             "Comparisons of the replicas of a partition by this broker, by result: equal, different or unknown.",
-            counts.map(|(result, count)| Sample::of("result", result, count as f64)),
+            counts.map(|(result, count)| Sample::labelled("result", result, count as f64)),
         ),
         Family::gauge(
             "vltava_compaction_waiting_partitions",

@@ -72,7 +72,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
             let mut samples = Vec::new();
             for (actor, probe) in parts.iter().flat_map(|parts| send_probes(parts)) {
                 if let Some(wait) = probe.await {
-                    samples.push(Sample::of("actor", actor, wait.as_secs_f64()));
+                    samples.push(Sample::labelled("actor", actor, wait.as_secs_f64()));
                 }
             }
 

@@ -85,8 +85,9 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
 
 /// The levels of features that the cluster has finalized, and the range that this build supports.
 fn levels(image: &Image) -> [Family; 4] {
-    let sample =
-        |label: &'static str, name: String, level: i16| Sample::of(label, name, f64::from(level));
+    let sample = |label: &'static str, name: String, level: i16| {
+        Sample::labelled(label, name, f64::from(level))
+    };
     let finalized =
         image.features.iter().map(|(name, level)| sample("featureName", camel_case(name), level));
     let supported = |level: fn(VersionRange) -> i16| -> Vec<Sample> {

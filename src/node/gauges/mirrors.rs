@@ -35,7 +35,7 @@ const SYNC_FAILURES: &[Column] = &[(
 /// page is empty without mirrors.
 pub(super) fn page(context: &Context) -> Page {
     let mut lags = Table::new(COLUMNS);
-    let mut counters = Table::of_counters(COUNTERS);
+    let mut counters = Table::for_counters(COUNTERS);
     // The number of partitions for each link and state.
     let mut states: BTreeMap<(String, &str), u32> = BTreeMap::new();
     for mirrored in described(context) {
@@ -61,8 +61,8 @@ pub(super) fn page(context: &Context) -> Page {
     }
 
     // A link's sync rounds have several parts, whose failures are counted separately.
-    let failures = Mirrors::of(context).sync_failures();
-    let mut sync_failures = Table::of_counters(SYNC_FAILURES);
+    let failures = Mirrors::from_context(context).sync_failures();
+    let mut sync_failures = Table::for_counters(SYNC_FAILURES);
     for (link, part, count) in &failures {
         let labels = labels(&[("mirror", link), ("part", part)]);
         sync_failures.add_text(&[&labels], [Some(*count as f64)]);

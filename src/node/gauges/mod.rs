@@ -75,7 +75,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, kept::families));
     metrics.on_scrape(reading(parts, tables::families));
     metrics.on_scrape(reading(parts, master_keys::families));
-    metrics.on_scrape(reading(parts, |parts| Registry::of(parts.context.clone()).families()));
+    metrics.on_scrape(reading(parts, |parts| Registry::new(parts.context.clone()).families()));
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
     metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
@@ -146,7 +146,7 @@ fn restarts(status: &StatusTree) -> Family {
     let samples = status
         .restarts()
         .into_iter()
-        .map(|(supervisor, restarts)| Sample::of("supervisor", supervisor, restarts as f64));
+        .map(|(supervisor, restarts)| Sample::labelled("supervisor", supervisor, restarts as f64));
     let help = "Actors that have died and were started again, by their supervisor.";
     Family::counters("vltava_actor_restarts_total", help, samples)
 }
@@ -227,7 +227,7 @@ fn samples_by<'a>(
     label: &'static str,
     values: impl Iterator<Item = (&'a Arc<str>, f64)>,
 ) -> Vec<Sample> {
-    values.map(|(key, value)| Sample::of(label, key, value)).collect()
+    values.map(|(key, value)| Sample::labelled(label, key, value)).collect()
 }
 
 /// The series of the partitions in which readers of masked fields wait for a schema.

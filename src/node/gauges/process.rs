@@ -55,7 +55,7 @@ fn process() -> Vec<Family> {
 /// The state and the free space of log directories. Kafka does not report the space, but dashboards want it.
 fn disks(logs: &LogManager) -> Vec<Family> {
     let labelled = |label: &'static str, path: &std::path::Path, value: f64| {
-        Sample::of(label, path.display(), value)
+        Sample::labelled(label, path.display(), value)
     };
 
     let mut offline = Vec::new();
@@ -131,7 +131,7 @@ fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
         // A directory for the metadata log alone never takes partitions.
         .filter(|path| log_dirs.iter().any(|log_dir| log_dir == path))
         .map(|path| {
-            Sample::of("logDirectory", path.display(), super::flag(config.is_cordoned(path)))
+            Sample::labelled("logDirectory", path.display(), super::flag(config.is_cordoned(path)))
         })
         .collect();
 

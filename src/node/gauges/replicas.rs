@@ -162,7 +162,7 @@ impl<'a> LocalReplicas<'a> {
         Family::gauges(
             "kafka_server_delayedoperationpurgatory_purgatorysize",
             "Partitions that fetches wait for, counted once for each fetch.",
-            vec![Sample::of("delayedOperation", "Fetch", waiting as f64)],
+            vec![Sample::labelled("delayedOperation", "Fetch", waiting as f64)],
         )
     }
 

@@ -11,7 +11,7 @@ pub(super) fn families() -> Vec<Family> {
     }
 
     let samples = |value: fn(&Report) -> f64| {
-        reports.iter().map(move |report| Sample::of("service", report.service, value(report)))
+        reports.iter().map(move |report| Sample::labelled("service", report.service, value(report)))
     };
     vec![
         Family::gauges(

@@ -18,7 +18,7 @@ const TIMEOUTS: &[Column] = &[(
 /// The series of the share partitions that are open.
 pub(super) fn page(partitions: &SharePartitions) -> Page {
     let mut in_flight = Table::new(COLUMNS);
-    let mut timeouts = Table::of_counters(TIMEOUTS);
+    let mut timeouts = Table::for_counters(TIMEOUTS);
     for partition in partitions.all() {
         let name = partition.name();
         let counts = partition.counts();

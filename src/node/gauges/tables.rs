@@ -15,7 +15,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     // One sample for each table for which `value` has a number.
     let samples = |value: &dyn Fn(&Writing) -> Option<i64>| {
         Vec::from_iter(writers.iter().filter_map(|(id, writer)| {
-            Some(Sample::of("topic", &**image.topics.name(*id)?, value(writer)? as f64))
+            Some(Sample::labelled("topic", &**image.topics.name(*id)?, value(writer)? as f64))
         }))
     };
 

@@ -27,7 +27,7 @@ impl Thread {
     fn idle_share(&self, now: Millis) -> Option<f64> {
         let busy = self.runtime.get()?.worker_total_busy_duration(0);
         let busy_ns = u64::try_from(busy.as_nanos()).unwrap_or(u64::MAX);
-        Some((1.0 - self.busy_ns.of(busy_ns, now) / 1e9).clamp(0.0, 1.0))
+        Some((1.0 - self.busy_ns.per_second(busy_ns, now) / 1e9).clamp(0.0, 1.0))
     }
 }
 
@@ -39,7 +39,7 @@ impl Threads {
         let watched: Arc<[Thread]> = threads.iter().map(|_| Thread::default()).collect();
         for (index, thread) in threads.iter().enumerate() {
             // Starts the measurement, so that the first scrape covers the time from now.
-            watched[index].busy_ns.of(0, clock.monotonic());
+            watched[index].busy_ns.per_second(0, clock.monotonic());
             let watched = watched.clone();
             // Ignores the result: `spawn_fn` fails only if the thread has ended, which leaves nothing to measure.
             thread.spawn_fn(move || drop(watched[index].runtime.set(Handle::current().metrics())));

@@ -7,7 +7,7 @@ use vltava_transactions::state::Status;
 pub(super) fn families(counts: &[[usize; 6]]) -> Vec<Family> {
     let by_state = Status::ALL.into_iter().enumerate().map(|(index, status)| {
         let count: usize = counts.iter().map(|shard| shard[index]).sum();
-        Sample::of("state", status.name(), count as f64)
+        Sample::labelled("state", status.name(), count as f64)
     });
     let ids: usize = counts.iter().flatten().sum();
 

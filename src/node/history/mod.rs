@@ -83,7 +83,7 @@ fn record_start(parts: &NodeParts, ending: Ending) {
         Ending::Damaged => (Kind::Gap, " with a damaged history, so earlier events may be missing"),
     };
     let text = format!("node {id} started Vltava {}{more}", env!("CARGO_PKG_VERSION"));
-    parts.context.history.recorder.record(kind.event(text).of_node(id));
+    parts.context.history.recorder.record(kind.event(text).with_node(id));
 }
 
 /// Saves the history after each tick of [`follow`], and a last time when the node closes it.
@@ -108,7 +108,7 @@ pub(crate) async fn close(parts: &NodeParts, failure: Option<&str>) {
     let history = &parts.context.history;
     let id = parts.config.node_id();
     let why = failure.map(|why| format!(", because it could not go on: {why}")).unwrap_or_default();
-    history.recorder.record(Kind::Node.event(format!("node {id} stopped{why}")).of_node(id));
+    history.recorder.record(Kind::Node.event(format!("node {id} stopped{why}")).with_node(id));
     history.collect(true);
     history.refresh(LAST_WAIT).await;
 

@@ -64,7 +64,7 @@ impl Answering {
         let empty_dirs = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &empty_dirs, Limits::default())?;
         let stored = Stored { cluster_id: "", logs: &Arc::new(logs), remote: None };
-        let policy = Policy::of(&config, clock).map_err(Error::Config)?;
+        let policy = Policy::from_config(&config, clock).map_err(Error::Config)?;
         let context =
             wiring::context::build(&config, stored, &Handle::default(), clock, routes, policy);
         *context.stage.lock() = stage;

@@ -137,7 +137,7 @@ impl Plan {
             voters: voters.as_ref().map(|voters| format::voters::record(voters, &listener)),
         };
         let snapshot = snapshot::encode(&image, &contents, time)?;
-        let id = SnapshotId::of(image.provenance);
+        let id = SnapshotId::from_provenance(image.provenance);
         Ok(Self { source, is_repeated, abandons, voters, id, snapshot, image })
     }
 

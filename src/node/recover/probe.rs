@@ -78,7 +78,7 @@ pub(super) async fn check_gone(
         .copy
         .voters
         .iter()
-        .filter_map(|voter| voter.at(&listener))
+        .filter_map(|voter| voter.endpoint_for(&listener))
         .map(|endpoint| host_port(&endpoint.host, endpoint.port))
         .collect();
     // The copy names no voters if they are fixed in the settings.

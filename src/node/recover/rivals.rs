@@ -58,7 +58,7 @@ async fn run(parts: Arc<NodeParts>) {
         {
             tracing::error!("{text}");
         }
-        parts.quorum.set_rivals(problem.clone());
+        parts.quorum.set_rival_quorum_problem(problem.clone());
 
         earlier_suspects = suspects;
         reported = problem;

@@ -116,7 +116,7 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
         }
     }
     for voter in voters.iter() {
-        if let Some(endpoint) = voter.at(&listener) {
+        if let Some(endpoint) = voter.endpoint_for(&listener) {
             controller_addresses.insert(voter.key.id, host_port(&endpoint.host, endpoint.port));
         }
     }

@@ -7,7 +7,7 @@ use super::harness::{Node, with_node};
 use super::peer::Peer;
 use super::requests::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
 use vltava_metadata::configs::ResourceType;
-use vltava_share::partition::handle::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use vltava_share::partition::handle::{AcknowledgementBatch, AcquireLimits, FetchedBatch};
 use vltava_testing::eventually;
 
 pub(super) const GROUP: &str = "packers";
@@ -36,7 +36,7 @@ fn rejected_records_go_to_the_queue_of_their_group() {
         let id = node.initialize_share(GROUP, "orders", 0, 1).await;
         let share = context.share_partitions.open(GROUP, id).await.expect("the state is there");
         let from = share.next_fetch_offset().expect("there is room");
-        let order = AcquireOrder { from, records_max: 500, batch_size: 500, is_strict: false };
+        let order = AcquireLimits { from, records_max: 500, batch_size: 500, is_strict: false };
         let read = [FetchedBatch { base: 0, last: 2, is_aborted: false }];
         assert_eq!(share.acquire("amy", &read, &order).len(), 1);
         let words = [

@@ -235,7 +235,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         listener: listener.into(),
         kind,
         peer: ([127, 0, 0, 1], 1).into(),
-        authentication: Authentication::known(Principal::of(principal)),
+        authentication: Authentication::known(Principal::parse(principal)),
         host: "127.0.0.1".to_owned(),
         software: Default::default(),
         software_mark: Default::default(),

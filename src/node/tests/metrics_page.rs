@@ -1,5 +1,5 @@
-//! The tables of series in `docs/reference/metrics.md` are those of a node that has every series. The text around them is written
-//! by hand, and stays.
+//! The tables of series in `docs/reference/metrics.md` are those of a node that has every series.
+//! The text around them is written by hand, and stays.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -170,9 +170,9 @@ async fn use_everything(node: &Node) {
     metrics.dead_letters.sent(GROUP, 1, true);
     metrics
         .replication
-        .of(2, 0)
+        .fetcher(2, 0)
         .report(vec![Lag { topic: "t".into(), partition: 0, records: 1 }], 0);
-    node.parts.quorum.metrics().stands(now);
+    node.parts.quorum.metrics().election_started(now);
     node.parts.quorum.metrics().elected(now);
 }
 
@@ -242,7 +242,8 @@ fn the_page_has_the_series_of_a_node() {
             ("authorizer.class.name", OPA_AUTHORIZER),
             ("opa.authorizer.url", "http://localhost/"),
         ];
-        let policy = Policy::of(&Config::combined(opa), &node.parts.clock).expect("valid settings");
+        let policy =
+            Policy::from_config(&Config::combined(opa), &node.parts.clock).expect("valid settings");
         metrics.on_scrape(move || policy.as_ref().expect("they name a policy").families());
         let _client = node.connect("client").await;
         let source = mirror(&node).await;

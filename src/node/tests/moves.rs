@@ -77,10 +77,10 @@ fn a_crash_at_any_time_of_a_move_leaves_one_whole_replica() {
     actix_rt::System::new().block_on(async {
         let (node, files) = filled().await;
         let from = settled(&node, None).await;
-        files.keep_deaths();
+        files.keep_crash_states();
         assert_eq!(node.move_replica("topic", ["/more", "/data"][from]).await, 0);
         settled(&node, Some(1 - from)).await;
-        let deaths = files.take_deaths();
+        let deaths = files.take_crash_states();
         node.stop().await;
         assert!(deaths.len() > 10, "{} changes", deaths.len());
         let step = deaths.len().div_ceil(CRASH_POINTS);

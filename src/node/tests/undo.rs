@@ -58,8 +58,9 @@ fn records_that_retention_deletes_after_the_plan_return_too() {
         }
         let survey = Survey::take(&mut cluster, None).await.expect("listed");
         let entry = survey.entries().remove(0);
-        let plan =
-            Plan::of(&mut cluster, &survey, &entry, &Default::default()).await.expect("planned");
+        let plan = Plan::for_entry(&mut cluster, &survey, &entry, &Default::default())
+            .await
+            .expect("planned");
         assert_eq!(plan.lines, ["Set retention.bytes back to the default."]);
 
         settings::alter(&mut cluster, pause("false")).await.expect("changed");

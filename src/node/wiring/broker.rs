@@ -29,7 +29,7 @@ pub(crate) struct Parts {
 pub(crate) fn assignments(parts: &Arc<NodeParts>, name: &str) -> Child {
     let spec = AssignmentsSpec {
         node_id: parts.config.node_id(),
-        standing: parts.standing.clone(),
+        state_and_epoch: parts.standing.clone(),
         image: parts.image.clone(),
         controller: controller_client(parts),
     };
@@ -39,7 +39,7 @@ pub(crate) fn assignments(parts: &Arc<NodeParts>, name: &str) -> Child {
 pub(crate) fn in_sync(parts: &Arc<NodeParts>, name: &str) -> Child {
     let spec = InSyncSpec {
         node_id: parts.config.node_id(),
-        standing: parts.standing.clone(),
+        state_and_epoch: parts.standing.clone(),
         config: parts.current.clone(),
         table: parts.table.clone(),
         controller: controller_client(parts),
@@ -68,7 +68,7 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
             move || advertised(&bound, &config.load())
         }),
         controller: controller_client(parts),
-        standing: parts.standing.clone(),
+        state_and_epoch: parts.standing.clone(),
         admission: parts.admission.clone(),
         lost: parts.lost.clone(),
         healer: parts.context.healer.clone(),

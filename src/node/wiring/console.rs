@@ -42,8 +42,8 @@ impl Console {
 
         let setting = |key: &str| match key {
             // Browsers are asked for a client certificate only if this is set for the console itself.
-            "ssl.client.auth" => config.only_of_listener("console", key),
-            _ => config.of_listener("console", None, key),
+            "ssl.client.auth" => config.listener_override("console", key),
+            _ => config.listener_setting("console", None, key),
         };
         let tls = if config.console_security_protocol() == "SSL" {
             Some(tls::Server::load(&setting).map_err(|why| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::notes;
 use super::shards::{self, live_settings};
 use crate::parts::NodeParts;
-use vltava_groups::losses::Keep;
+use vltava_groups::losses::LostOffsetsSink;
 use vltava_groups::machine::GroupMachine;
 use vltava_groups::member_count::MemberCount;
 use vltava_groups::settings::GroupSettings;
@@ -15,14 +15,15 @@ use vltava_runtime::supervision::Child;
 
 /// The manager of the group coordinator's shards.
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let settings = live_settings(&parts.current, GroupSettings::of);
+    let settings = live_settings(&parts.current, GroupSettings::from_config);
     let metrics = parts.context.metrics.groups.clone();
     let member_count = MemberCount::default();
     let events = parts.context.history.recorder.clone();
 
     // Offsets that a group loses are saved in a note, so that `vltava undo` can restore them.
     let write_note = notes::writer(parts, OFFSETS_TOPIC);
-    let keep: Keep = Arc::new(move |group, lost| write_note(group, Cause::Offsets(lost)));
+    let keep: LostOffsetsSink =
+        Arc::new(move |group, lost| write_note(group, Cause::Offsets(lost)));
 
     shards::manager(
         parts,
@@ -36,7 +37,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
                 .with_live_settings(settings.clone())
                 .with_metrics(metrics.clone())
                 .with_recorder(events.clone())
-                .with_keeper(keep.clone())
+                .with_lost_offsets_sink(keep.clone())
                 .with_member_count(member_count.for_another_shard())
         },
     )

@@ -52,7 +52,7 @@ impl Endpoint {
             tls: self.tls.clone(),
             users,
             host_names,
-            registry: Registry::of(parts.context.clone()),
+            registry: Registry::new(parts.context.clone()),
             admission: parts.admission.subscribe(),
         }
     }

@@ -19,12 +19,12 @@ use vltava_requests::net::limits::ConnectionLimits;
 use vltava_requests::net::listener_actor::{ListenerActor, ListenerSpec};
 use vltava_runtime::host_name::host_name;
 use vltava_runtime::supervision::{Child, Handle};
-use vltava_security::outbound::Rehearsal;
+use vltava_security::outbound::ControllerTlsCheck;
 
 pub(crate) struct Parts {
     pub(super) manager: Handle<Listeners>,
     pub(crate) limits: Arc<ConnectionLimits>,
-    pub(crate) rehearsal: Arc<Rehearsal>,
+    pub(crate) rehearsal: Arc<ControllerTlsCheck>,
     /// The parts of the node that have refused the latest dynamic security settings, each with its
     /// reason.
     pub(crate) refusals: Mutex<Vec<(String, String)>>,
@@ -35,7 +35,7 @@ impl Parts {
         Self {
             manager: Handle::default(),
             limits: ConnectionLimits::new(connection_bounds(config)),
-            rehearsal: Arc::new(Rehearsal::new(config)),
+            rehearsal: Arc::new(ControllerTlsCheck::new(config)),
             refusals: Mutex::default(),
         }
     }

@@ -79,7 +79,7 @@ async fn run(config: Arc<Config>, keys: MasterKeys) {
             retry_at = Instant::now() + backoff.next_delay();
         }
 
-        if let Ok(vault) = Vault::of(config.originals()) {
+        if let Ok(vault) = Vault::shared(config.originals()) {
             vault.renew_token().await;
         }
     }
@@ -112,7 +112,9 @@ pub(crate) fn families(parts: &NodeParts) -> Vec<Family> {
         return Vec::new();
     }
     let samples = |test: fn(&WrappedKey) -> bool| {
-        wrapped.iter().map(move |key| Sample::of("key", &key.name, f64::from(u8::from(test(key)))))
+        wrapped
+            .iter()
+            .map(move |key| Sample::labelled("key", &key.name, f64::from(u8::from(test(key)))))
     };
     vec![
         Family::gauges(

@@ -19,7 +19,7 @@ pub(crate) struct Parts {
 /// The actor that keeps this node's copy of the metadata log, as a voter or an observer.
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let config = &parts.config;
-    parts.quorum.connect_by(config.controller_listener_name());
+    parts.quorum.set_listener(config.controller_listener_name());
 
     // A static quorum has its voters in the settings, and a dynamic one in its log (KIP-853).
     let voters = config.controller_quorum_voters();

@@ -68,9 +68,9 @@ fn ssl_setting(config: &Config, key: &str) -> Option<String> {
     match key {
         // As on a listener with SASL, clients that can log in need no certificate unless this very listener asks.
         "ssl.client.auth" if matches!(users_listener(config), Ok(Some(_))) => {
-            config.only_of_listener(NAME, key)
+            config.listener_override(NAME, key)
         }
-        _ => config.of_listener(NAME, None, key),
+        _ => config.listener_setting(NAME, None, key),
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn coordinator(
 ) -> ShareCoordinator {
     ShareCoordinator {
         shards: Shards::default(),
-        settings: live_settings(current, ShareStateSettings::of),
+        settings: live_settings(current, ShareStateSettings::from_config),
         clock: clock.clone(),
         metrics: metrics.share_state.clone(),
     }

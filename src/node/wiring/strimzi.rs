@@ -31,7 +31,7 @@ const CONNECTIONS_MAX: usize = 16;
 
 /// Loads the certificate of `strimzi.agent.listener`, if that is set and has a keystore.
 pub(crate) fn protect_agent(config: &Config) -> Result<Option<tls::Server>, Error> {
-    let setting = |key: &str| config.only_of_listener(AGENT, key);
+    let setting = |key: &str| config.listener_override(AGENT, key);
     let keystore_type = setting("ssl.keystore.type");
     if config.strimzi_agent_listener().is_none() || keystore_type.is_none() {
         return Ok(None);

@@ -51,7 +51,10 @@ impl Destination {
         let configured = Lake::open(config.iceberg_location())
             .map_err(|why| Error::Config(format!("iceberg.location: {why}")))?;
         let lake = Lake { store: store.unwrap_or(configured.store), url: configured.url };
-        Ok(Some(Self { lake, remote: Remote::of(config).map_err(Error::Config)?.map(Arc::new) }))
+        Ok(Some(Self {
+            lake,
+            remote: Remote::from_config(config).map_err(Error::Config)?.map(Arc::new),
+        }))
     }
 }
 

@@ -9,16 +9,16 @@ use vltava_protocol::types::TRANSACTION_TOPIC;
 use vltava_protocol::undo::Cause;
 use vltava_requests::api;
 use vltava_runtime::supervision::{Child, Handle};
-use vltava_transactions::deleted_topics::Keep;
+use vltava_transactions::deleted_topics::OutcomeSink;
 use vltava_transactions::machine::TransactionMachine;
 use vltava_transactions::marker_actor::{MarkerSender, MarkerSpec};
 use vltava_transactions::settings::Settings;
 
 /// The manager of the transaction coordinator's shards.
 pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let settings = live_settings(&parts.current, Settings::of);
+    let settings = live_settings(&parts.current, Settings::from_config);
     let write_note = notes::writer(parts, TRANSACTION_TOPIC);
-    let keep: Keep = Arc::new(move |id, outcomes| {
+    let keep: OutcomeSink = Arc::new(move |id, outcomes| {
         write_note(id, Cause::Transactions(outcomes));
     });
 
@@ -31,7 +31,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
         move |image| {
             TransactionMachine::new(settings(), image)
                 .with_live_settings(settings.clone())
-                .with_keeper(keep.clone())
+                .with_outcome_sink(keep.clone())
         },
     )
 }

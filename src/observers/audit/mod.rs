@@ -129,7 +129,7 @@ pub struct Audit {
 
 impl Audit {
     /// Creates the queue. Returns `None` if `audit.log.topic` is unset, or the node is no broker.
-    pub fn of(config: &Config) -> Option<Self> {
+    pub fn from_config(config: &Config) -> Option<Self> {
         let topic = config.audit_log_topic();
         if topic.is_empty() || !config.is_broker() {
             return None;
@@ -245,7 +245,7 @@ mod tests {
 
     fn audit(events: &str) -> Audit {
         let settings = [("audit.log.topic", "audit"), ("audit.log.events", events)];
-        Audit::of(&Config::combined(settings)).expect("it is on")
+        Audit::from_config(&Config::combined(settings)).expect("it is on")
     }
 
     #[test]
@@ -279,6 +279,6 @@ mod tests {
     fn allowed_requests_are_recorded_if_configured() {
         assert!(audit("denied").wants(false, "t") && !audit("denied").wants(true, "t"));
         assert!(audit("all").wants(true, "t") && !audit("all").wants(true, "audit"));
-        assert!(Audit::of(&Config::combined([])).is_none());
+        assert!(Audit::from_config(&Config::combined([])).is_none());
     }
 }

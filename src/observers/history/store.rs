@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use vltava_protocol::events::{Event, Stock};
+use vltava_protocol::events::{Event, EventInventory};
 use vltava_protocol::types::Millis;
 
 /// The bytes of events in one message. One event may be larger.
@@ -98,13 +98,13 @@ impl Store {
         })
     }
 
-    pub(super) fn stock(&self) -> Stock {
-        Stock { last: self.last_ids().collect(), dropped_until: self.dropped_until() }
+    pub(super) fn stock(&self) -> EventInventory {
+        EventInventory { last: self.last_ids().collect(), dropped_until: self.dropped_until() }
     }
 
     /// Returns the next events that a node with this stock lacks, as many as fit into a message.
     /// Skips events that are so old that the node would drop them.
-    pub(super) fn lacked_by(&self, theirs: &Stock) -> Vec<String> {
+    pub(super) fn lacked_by(&self, theirs: &EventInventory) -> Vec<String> {
         let mut lacked = Vec::new();
         let mut bytes = 0;
         for (run, _) in self.last_ids() {

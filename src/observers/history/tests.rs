@@ -63,11 +63,11 @@ fn a_restarted_controller_takes_no_events_that_follow_those_it_has_lost() {
 #[test]
 fn restless_groups_displace_no_change_and_leave_named_gaps() {
     let history = history(1, 1, 30_000);
-    tell(&history, [Kind::Topic.event("deleted the topic").of_topic("t").by(&"User:a")]);
+    tell(&history, [Kind::Topic.event("deleted the topic").with_topic("t").by(&"User:a")]);
     assert!(history.gaps(0, []).is_empty());
     tell(
         &history,
-        (0..2_005).map(|id| Kind::Rebalance.event("é".repeat(900)).of_group(&id.to_string())),
+        (0..2_005).map(|id| Kind::Rebalance.event("é".repeat(900)).with_group(&id.to_string())),
     );
     let all = texts(&history);
     assert_eq!(all[0], "topic t: User:a deleted the topic");
@@ -80,10 +80,13 @@ fn many_partitions_are_one_event_but_each_deleted_topic_keeps_its_name() {
     let history = history(1, 1, 1 << 20);
     tell(
         &history,
-        (0..10_000).map(|id| Kind::InSync.event("so").of_partition(&format!("t{id:04}"), 0)),
+        (0..10_000).map(|id| Kind::InSync.event("so").with_partition(&format!("t{id:04}"), 0)),
     );
     assert_eq!(texts(&history), ["t0000-0, t0001-0, t0002-0 and 9997 more partitions: so"]);
-    tell(&history, (0..250).map(|id| Kind::Topic.event("deleted").of_topic(&format!("gone{id}"))));
+    tell(
+        &history,
+        (0..250).map(|id| Kind::Topic.event("deleted").with_topic(&format!("gone{id}"))),
+    );
     assert_eq!(
         (texts(&history).len(), history.since(0).concat().matches("gone").count()),
         (4, 250)
@@ -93,6 +96,6 @@ fn many_partitions_are_one_event_but_each_deleted_topic_keeps_its_name() {
 #[test]
 fn a_name_cannot_forge_a_line() {
     let history = history(1, 1, 1 << 20);
-    tell(&history, [Kind::Data.event("a\nb").of_group("c\nd").by(&"e\u{1b}f")]);
+    tell(&history, [Kind::Data.event("a\nb").with_group("c\nd").by(&"e\u{1b}f")]);
     assert_eq!(texts(&history), [r"group c\nd: e\u{1b}f a\nb"]);
 }

@@ -96,7 +96,7 @@ impl Subscriptions {
     /// Parses the resources again and raises the version, if any has changed in the metadata.
     pub(super) fn follow(&mut self, configs: &ConfigsImage) {
         let current =
-            || configs.of_kind(ResourceType::CLIENT_METRICS).map(|(_, settings)| settings);
+            || configs.resources(ResourceType::CLIENT_METRICS).map(|(_, settings)| settings);
         let is_unchanged = current().count() == self.resources.len()
             && current().zip(&self.resources).all(|(new, old)| Arc::ptr_eq(new, &old.settings));
         if is_unchanged {

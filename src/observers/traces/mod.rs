@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use exporter::Exporter;
 use settings::Settings;
-use vltava_metrics::Took;
+use vltava_metrics::RequestTimings;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
 
@@ -46,7 +46,7 @@ pub struct Asked {
 struct Span {
     asked: Box<Asked>,
     began: Instant,
-    took: Took,
+    took: RequestTimings,
     /// The first error in the response.
     error: Option<ErrorCode>,
 }
@@ -70,7 +70,7 @@ pub fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
 }
 
 /// Sends the span of an answered request. `errors` are the error codes in the response, with their counts.
-pub fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16, u32)]) {
+pub fn end(asked: Box<Asked>, began: Instant, took: RequestTimings, errors: &[(i16, u32)]) {
     let error = errors
         .iter()
         .filter_map(|(code, _)| ErrorCode::from_code(*code))

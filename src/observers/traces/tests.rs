@@ -45,7 +45,7 @@ fn exporter(address: &str, more: &[(&str, &str)]) -> Exporter {
     Exporter::start(settings).expect("it starts")
 }
 
-fn span(took: Took, error: Option<ErrorCode>) -> Span {
+fn span(took: RequestTimings, error: Option<ErrorCode>) -> Span {
     let asked = Asked {
         api: "Produce",
         version: 12,
@@ -60,9 +60,9 @@ fn span(took: Took, error: Option<ErrorCode>) -> Span {
 fn a_collector_gets_requests_with_their_stages() {
     let (address, collector) = collector(&["503 Busy\r\nRetry-After: 0", "200 OK"]);
     let exporter = exporter(&address, &[("OTEL_EXPORTER_OTLP_HEADERS", "api-key=secret")]);
-    let took = Took { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
+    let took = RequestTimings { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
     exporter.send(span(took, Some(ErrorCode::NotLeaderOrFollower)));
-    exporter.send(span(Took { handled_us: 5, ..Took::default() }, None));
+    exporter.send(span(RequestTimings { handled_us: 5, ..RequestTimings::default() }, None));
     exporter.flush();
     let exports = collector.join().expect("both came");
     assert_eq!(exports[0], exports[1], "it is repeated");
@@ -94,7 +94,7 @@ fn a_collector_gets_the_encoding_that_it_takes() {
     {
         let (address, collector) = collector(answers);
         let exporter = exporter(&address, &[("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)]);
-        let took = Took { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
+        let took = RequestTimings { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
         exporter.send(span(took, Some(ErrorCode::NotLeaderOrFollower)));
         exporter.flush();
         let export = collector.join().expect("all came").pop().expect("there is one");
@@ -128,7 +128,7 @@ fn a_request_never_waits_for_the_collector() {
     let bounds = [("OTEL_BSP_MAX_QUEUE_SIZE", "4"), ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "1")];
     let exporter = exporter(&address, &bounds);
     let began = Instant::now();
-    (0..10_000).for_each(|_| exporter.send(span(Took::default(), None)));
+    (0..10_000).for_each(|_| exporter.send(span(RequestTimings::default(), None)));
     assert!(
         began.elapsed() < Duration::from_secs(5),
         "it is far below the time limit of an export"

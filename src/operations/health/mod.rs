@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-pub use verdict::{Level, Seen, lacks_permission};
+pub use verdict::{ClusterState, Level, lacks_permission};
 
 use verdict::lacks_replicas;
 use vltava_client::admin::{self, quorum, topics};
@@ -40,8 +40,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
 /// Collects everything that a verdict on the cluster needs, and checks that each node is working
-/// at this moment. To decide whether a node may stop, also call [`Seen::read_min_isr`].
-pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+/// at this moment. To decide whether a node may stop, also call [`ClusterState::read_min_isr`].
+pub async fn examine(cluster: &mut Cluster) -> Result<ClusterState, ClientError> {
     let mut seen = read_brokers(cluster).await?;
     seen.problems = problems::with_services(cluster, &seen.asked_brokers(), Vec::new()).await;
 
@@ -61,7 +61,7 @@ pub async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 }
 
 /// Asks only for the metadata of the cluster. That is enough for a plan, but not for a verdict.
-pub async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+pub async fn read_metadata(cluster: &mut Cluster) -> Result<ClusterState, ClientError> {
     let mut seen = read_brokers(cluster).await?;
     ask_quorum(cluster, &mut seen, question()).await;
     read_topics(cluster, &mut seen).await?;
@@ -70,9 +70,13 @@ pub async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 }
 
 /// Starts a survey with the cluster's id and its registered brokers.
-async fn read_brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+async fn read_brokers(cluster: &mut Cluster) -> Result<ClusterState, ClientError> {
     let described = cluster.registered().await?;
-    Ok(Seen { cluster_id: described.cluster_id, brokers: described.brokers, ..Seen::default() })
+    Ok(ClusterState {
+        cluster_id: described.cluster_id,
+        brokers: described.brokers,
+        ..ClusterState::default()
+    })
 }
 
 /// Sends DescribeQuorum with `unknown_tags`, and stores the result in `seen.quorum`, which is `None`
@@ -80,7 +84,7 @@ async fn read_brokers(cluster: &mut Cluster) -> Result<Seen, ClientError> {
 ///
 /// Brokers forward the request to the active controller. If the first broker cannot reach it, a few
 /// others are tried, because one such broker does not prove that no controller is active.
-async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: UnknownTags) {
+async fn ask_quorum(cluster: &mut Cluster, seen: &mut ClusterState, unknown_tags: UnknownTags) {
     let request = DescribeQuorumRequest { unknown_tags, ..quorum::request() };
     let mut brokers = seen.asked_brokers();
     // Ask a connected broker first, since it has just answered.
@@ -108,7 +112,7 @@ async fn ask_quorum(cluster: &mut Cluster, seen: &mut Seen, unknown_tags: Unknow
     }
 }
 
-impl Seen {
+impl ClusterState {
     /// Asks for `min.insync.replicas` of all topics, not only of those that lack replicas.
     pub async fn read_min_isr(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         read_min_isr(cluster, self, |_| true).await
@@ -142,7 +146,7 @@ impl Seen {
 ///
 /// The wait is needed because a node that has just died, or whose disk accepts no more metadata,
 /// looks healthy for some seconds.
-async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
+async fn await_catching_up(cluster: &mut Cluster, seen: &mut ClusterState) {
     let Some(since) = seen.controller_time() else { return };
     let end = Instant::now() + CATCH_UP_MAX;
     loop {
@@ -157,8 +161,8 @@ async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
 
 /// Reads the metadata of all topics. If partitions lack replicas, also reads what is needed to
 /// judge them: `min.insync.replicas` and the ongoing reassignments.
-async fn read_topics(cluster: &mut Cluster, seen: &mut Seen) -> Result<(), ClientError> {
-    seen.topics = topics::whole(cluster).await?.topics;
+async fn read_topics(cluster: &mut Cluster, seen: &mut ClusterState) -> Result<(), ClientError> {
+    seen.topics = topics::metadata_with_hidden(cluster).await?.topics;
     let hidden = seen.topics.extract_if(.., |topic| topics::is_hidden(topic));
     seen.hidden = hidden.filter_map(|topic| topic.name).collect();
 
@@ -184,7 +188,7 @@ fn has_missing_replicas(topic: &MetadataResponseTopic) -> bool {
 
 async fn read_min_isr(
     cluster: &mut Cluster,
-    seen: &mut Seen,
+    seen: &mut ClusterState,
     is_wanted: fn(&MetadataResponseTopic) -> bool,
 ) -> Result<(), ClientError> {
     const KEY: &str = "min.insync.replicas";
@@ -194,7 +198,7 @@ async fn read_min_isr(
         return Ok(());
     }
 
-    for (topic, values) in admin::settings::of_topics(cluster, names, &[KEY]).await? {
+    for (topic, values) in admin::settings::topic_values(cluster, names, &[KEY]).await? {
         if let Some(min_isr) = values.get(KEY).and_then(|value| value.parse().ok()) {
             seen.min_isr.insert(topic, min_isr);
         }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::verdict::{Finding, Lack, SILENT_MS, Seen};
+use super::verdict::{ClusterState, Finding, Lack, SILENT_MS};
 use vltava_protocol::problems::{Code, Problem, Severity};
 use vltava_protocol::types::{NodeId, host_port};
 use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
@@ -14,7 +14,7 @@ use vltava_protocol::wire::messages::describe_quorum::ReplicaState;
 /// The most partitions that the text lists.
 const LISTED_MAX: usize = 20;
 
-impl Seen {
+impl ClusterState {
     /// Maps the state of each healthy external service to the nodes that report that state.
     fn services(&self) -> BTreeMap<&str, Vec<NodeId>> {
         let mut services = BTreeMap::<_, Vec<_>>::new();

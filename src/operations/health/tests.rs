@@ -7,9 +7,9 @@ use vltava_protocol::wire::messages::describe_cluster::DescribeClusterBroker;
 use vltava_protocol::wire::messages::describe_quorum::{PartitionDataResponse, ReplicaState};
 use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
-use super::{Level, Seen};
+use super::{ClusterState, Level};
 
-fn seen() -> Seen {
+fn seen() -> ClusterState {
     let voter = |replica_id, log_end_offset, last_fetch_timestamp| ReplicaState {
         replica_id,
         log_end_offset,
@@ -29,7 +29,7 @@ fn seen() -> Seen {
         isr_nodes: vec![1, 2, 3],
         ..Default::default()
     };
-    Seen {
+    ClusterState {
         cluster_id: "c".to_owned(),
         quorum: Some(PartitionDataResponse {
             leader_id: 1,
@@ -48,7 +48,7 @@ fn seen() -> Seen {
 }
 
 /// The cluster's health after `change`, with the lines of the report that contain `word`.
-fn after(change: impl FnOnce(&mut Seen), word: &str) -> (Level, String) {
+fn after(change: impl FnOnce(&mut ClusterState), word: &str) -> (Level, String) {
     let mut seen = seen();
     change(&mut seen);
     let text = seen.text();
@@ -62,12 +62,12 @@ fn each_degraded_partition_and_broker_is_named_with_its_reason() {
     assert_eq!(after(|_| (), "cluster"), (Level::Healthy, "cluster c: well".to_owned()));
     let (level, line) = after(|seen| seen.topics[0].partitions[1].isr_nodes = vec![1, 2], "t-1");
     assert_eq!((level, &*line), (Level::Degraded, "t-1: under-replicated: broker 3 is behind"));
-    let adding = |seen: &mut Seen| {
+    let adding = |seen: &mut ClusterState| {
         seen.topics[0].partitions[1].isr_nodes = vec![1, 2];
         seen.adding.insert(("t".to_owned(), 1), vec![3]);
     };
     assert_eq!(after(adding, "t-1"), (Level::Healthy, String::new()));
-    let down = |seen: &mut Seen| {
+    let down = |seen: &mut ClusterState| {
         seen.brokers[2].is_fenced = true;
         seen.topics[0].partitions[0].isr_nodes = vec![3];
         seen.topics[0].partitions[0].leader_id = -1;
@@ -81,7 +81,7 @@ fn each_degraded_partition_and_broker_is_named_with_its_reason() {
         "t-0: offline: broker 3 does not serve\n  \
              t-1: under min.insync.replicas: the replica on broker 2 is offline; broker 3 does not serve"
     );
-    let empty = |seen: &mut Seen| {
+    let empty = |seen: &mut ClusterState| {
         seen.brokers[1].is_fenced = true;
         seen.topics[0].partitions.truncate(1);
         seen.topics[0].partitions[0] = MetadataResponsePartition {
@@ -97,7 +97,7 @@ fn each_degraded_partition_and_broker_is_named_with_its_reason() {
 
 #[test]
 fn a_partition_with_fewer_replicas_than_the_minimum_takes_writes() {
-    let single = |seen: &mut Seen| {
+    let single = |seen: &mut ClusterState| {
         seen.topics[0].partitions[0].replica_nodes = vec![1];
         seen.topics[0].partitions[0].isr_nodes = vec![1];
     };
@@ -122,7 +122,7 @@ fn problems_of_nodes_are_named() {
 
 #[test]
 fn a_node_that_has_just_died_does_not_catch_up() {
-    let died = |seen: &mut Seen| {
+    let died = |seen: &mut ClusterState| {
         let since = seen.controller_time().expect("there is a leader");
         let voters = &mut seen.quorum.as_mut().expect("it is there").current_voters;
         voters[1].last_caught_up_timestamp = since + 300;
@@ -138,7 +138,7 @@ fn a_node_that_has_just_died_does_not_catch_up() {
 
 #[test]
 fn silent_controllers_degrade_the_cluster() {
-    let silent = |seen: &mut Seen| {
+    let silent = |seen: &mut ClusterState| {
         let voters = &mut seen.quorum.as_mut().expect("it is there").current_voters;
         voters[2].last_fetch_timestamp = 50_000;
     };
@@ -149,12 +149,13 @@ fn silent_controllers_degrade_the_cluster() {
 
 #[test]
 fn a_missing_permission_is_neither_good_nor_an_outage() {
-    let hidden = |seen: &mut Seen| seen.hidden = vec!["payments".to_owned()];
+    let hidden = |seen: &mut ClusterState| seen.hidden = vec!["payments".to_owned()];
     let line = "unknown       this user lacks the permission Describe on the topic payments";
     assert_eq!(after(hidden, "payments"), (Level::Unknown, line.to_owned()));
-    let denied = |seen: &mut Seen| (seen.quorum, seen.quorum_unknown) = (None, Some("no".into()));
+    let denied =
+        |seen: &mut ClusterState| (seen.quorum, seen.quorum_unknown) = (None, Some("no".into()));
     assert_eq!(after(denied, "controllers"), (Level::Unknown, "controllers   unknown".to_owned()));
-    let offline = |seen: &mut Seen| {
+    let offline = |seen: &mut ClusterState| {
         hidden(seen);
         seen.topics[0].partitions[0].leader_id = -1;
     };
@@ -164,7 +165,7 @@ fn a_missing_permission_is_neither_good_nor_an_outage() {
 #[test]
 fn min_insync_replicas_is_needed_only_while_a_replica_is_missing() {
     assert_eq!(after(|seen| seen.min_isr.clear(), "unknown"), (Level::Healthy, String::new()));
-    let lagging = |seen: &mut Seen| {
+    let lagging = |seen: &mut ClusterState| {
         seen.min_isr.clear();
         seen.topics[0].partitions[1].isr_nodes = vec![1];
     };
@@ -174,7 +175,7 @@ fn min_insync_replicas_is_needed_only_while_a_replica_is_missing() {
 
 #[test]
 fn a_broker_that_the_controller_misses_too_is_down() {
-    let down = |seen: &mut Seen| {
+    let down = |seen: &mut ClusterState| {
         seen.problems.push(Code::Unanswered.problem("a trouble").on(2));
         seen.stale.insert(2);
     };

@@ -15,7 +15,7 @@ const NAMED_MAX: usize = 3;
 
 /// The responses from which the cluster's state is judged.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ClusterState {
     /// The id of the cluster.
     pub cluster_id: String,
     /// The metadata quorum; none if no active controller has answered.
@@ -131,8 +131,8 @@ pub fn lacks_permission<'a>(
     Some(format!("this user lacks the permission {operation} on {named}"))
 }
 
-impl Seen {
-    /// The health that the report shows. Unlike [`Seen::level`], it also counts problems that are
+impl ClusterState {
+    /// The health that the report shows. Unlike [`ClusterState::level`], it also counts problems that are
     /// no reason to hold up a restart.
     pub fn verdict(&self) -> Level {
         let levels = self.problems.iter().map(|problem| match problem.severity {

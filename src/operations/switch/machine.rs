@@ -26,7 +26,7 @@ pub struct Sides {
 /// How far the switch from the source to the destination has come. Each [`Switch`] is the state
 /// that the destination has stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum SwitchStatus {
     /// No switch is under way. The next switch gets this serial number.
     Idle(i64),
     /// The switch can still be either finished or taken back.
@@ -41,12 +41,12 @@ pub enum Standing {
 
 impl Sides {
     /// The latest switch, as the source has it.
-    pub fn of_source(&self) -> Option<&Switch> {
+    pub fn at_source(&self) -> Option<&Switch> {
         self.source.switches.get(&self.destination.id)
     }
 
     /// The latest switch, as the destination has it.
-    pub fn of_destination(&self) -> Option<&Switch> {
+    pub fn at_destination(&self) -> Option<&Switch> {
         self.destination.switches.get(&self.source.id)
     }
 
@@ -65,26 +65,26 @@ impl Sides {
 
     /// Whether the source has yet to learn the outcome of the switch with this serial number.
     fn source_lags(&self, serial: i64) -> bool {
-        self.of_source().is_none_or(|switch| {
+        self.at_source().is_none_or(|switch| {
             switch.serial < serial || (switch.serial == serial && switch.stage == Stage::Leaving)
         })
     }
 
     /// Works out how far the switch has come. The state of either cluster may be slightly stale.
-    pub fn standing(&self) -> Standing {
-        if let Some(switch) = self.of_destination().cloned() {
+    pub fn status(&self) -> SwitchStatus {
+        if let Some(switch) = self.at_destination().cloned() {
             match switch.stage {
-                Stage::Awaiting => return Standing::Undecided(switch),
-                Stage::Opening => return Standing::Decided(switch),
+                Stage::Awaiting => return SwitchStatus::Undecided(switch),
+                Stage::Opening => return SwitchStatus::Decided(switch),
                 // The destination is done, but steps are left at the source.
                 Stage::Serving
                     if self.source_lags(switch.serial)
                         || !self.fenced(switch.serial).is_empty() =>
                 {
-                    return Standing::Decided(switch);
+                    return SwitchStatus::Decided(switch);
                 }
                 Stage::Cancelled if self.source_lags(switch.serial) => {
-                    return Standing::Cancelled(switch);
+                    return SwitchStatus::Cancelled(switch);
                 }
                 _ => {}
             }
@@ -92,16 +92,16 @@ impl Sides {
 
         // No switch is under way in this direction, so any unfinished switch is the opposite one.
         // So is one that has fenced topics at the destination. (Serial 0 is the fence of a failover.)
-        let switches = self.of_source().into_iter().chain(self.of_destination());
+        let switches = self.at_source().into_iter().chain(self.at_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
         if switches.clone().any(|switch| switch.stage.is_under_way())
             || fences.any(|fence| fence.serial > 0)
         {
-            return Standing::Opposed;
+            return SwitchStatus::Opposed;
         }
 
         let last_serial = switches.map(|switch| switch.serial).max().unwrap_or(0);
-        Standing::Idle(last_serial.saturating_add(1))
+        SwitchStatus::Idle(last_serial.saturating_add(1))
     }
 
     /// The source's topics that its clients would miss at the destination, if only `topics` move.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub use self::machine::{Sides, Standing};
+pub use self::machine::{Sides, SwitchStatus};
 pub use self::steps::sync;
 use vltava_client::mirrors::{questions, send};
 use vltava_client::{ClientError, Cluster};
@@ -44,7 +44,7 @@ const ENDING_MAX: Duration = Duration::from_secs(60);
 /// The switch that the operator has asked for.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The serial number of the switch, taken from [`Standing`].
+    /// The serial number of the switch, taken from [`SwitchStatus`].
     pub serial: i64,
     /// The destination's link to the source.
     pub link: String,
@@ -183,17 +183,17 @@ impl<'a> Switcher<'a> {
     async fn advance(&mut self, order: &Order) -> Result<bool, ClientError> {
         let mut sides = self.sides().await?;
         let destination_stage = sides
-            .of_destination()
+            .at_destination()
             .filter(|switch| switch.serial == order.serial)
             .map(|switch| switch.stage);
-        match (sides.standing(), destination_stage) {
+        match (sides.status(), destination_stage) {
             (_, Some(Stage::Cancelled)) => return Ok(false),
-            (Standing::Idle(_), Some(Stage::Serving)) => {}
-            (Standing::Decided(_), Some(stage)) => {
+            (SwitchStatus::Idle(_), Some(Stage::Serving)) => {}
+            (SwitchStatus::Decided(_), Some(stage)) => {
                 let order = Order { topics: sides.fenced(order.serial), ..order.clone() };
                 self.finish(&sides, &order, stage, None).await?;
             }
-            (Standing::Idle(_), None) | (Standing::Undecided(_), Some(_)) => {
+            (SwitchStatus::Idle(_), None) | (SwitchStatus::Undecided(_), Some(_)) => {
                 let arrived = self.decide(&mut sides, order).await?;
                 self.finish(&sides, order, Stage::Opening, Some(arrived)).await?;
             }
@@ -207,9 +207,9 @@ impl<'a> Switcher<'a> {
     /// `false` if the destination has already decided to open.
     async fn take_back(&mut self, serial: i64) -> Result<bool, ClientError> {
         let sides = self.sides().await?;
-        let Some(current) = sides.of_destination().filter(|switch| switch.serial == serial) else {
+        let Some(current) = sides.at_destination().filter(|switch| switch.serial == serial) else {
             // If both clusters know only earlier switches, there is nothing to take back.
-            let mut known_switches = sides.of_source().into_iter().chain(sides.of_destination());
+            let mut known_switches = sides.at_source().into_iter().chain(sides.at_destination());
             if known_switches.all(|switch| switch.serial < serial) {
                 return Ok(true);
             }
@@ -235,7 +235,7 @@ impl<'a> Switcher<'a> {
         // If the source cannot go to `Staying`, it has used this serial number for a switch in the
         // other direction, and has fenced nothing.
         let source_may_stay = sides
-            .of_source()
+            .at_source()
             .is_none_or(|switch| *switch == staying || staying.may_follow(Some(switch)));
         if source_may_stay {
             store(self.source, &source_id.peer, &staying).await?;

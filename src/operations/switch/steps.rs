@@ -163,7 +163,7 @@ impl Switcher<'_> {
         let [source_id, destination_id] = sides.ids(order.serial);
         store(self.destination, &destination_id.peer, &order.switch_at(Stage::Awaiting)).await?;
         // An earlier attempt may have brought the source to `Leaving` already.
-        if sides.of_source() != Some(&order.switch_at(Stage::Leaving)) {
+        if sides.at_source() != Some(&order.switch_at(Stage::Leaving)) {
             self.prepare(sides, order).await?;
             (self.tell)("the destination is ready; the source lets its open transactions end");
             store(self.source, &source_id.peer, &order.switch_at(Stage::Leaving)).await?;

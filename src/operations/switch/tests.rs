@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Sides, Standing};
+use super::{Sides, SwitchStatus};
 use vltava_protocol::mirrors::answers::{EndsAnswer, Side, Topic};
 use vltava_protocol::mirrors::switch::Stage::{
     Awaiting, Cancelled, Leaving, Left, Opening, Serving, Staying,
@@ -43,52 +43,52 @@ fn ends(all: &[(PartitionId, Offset)]) -> EndsAnswer {
 #[test]
 fn each_stage_of_a_switch_has_its_standing() {
     for (source, destination, expected) in [
-        (None, Awaiting, Standing::Undecided(at(1, Awaiting))),
-        (Some(Leaving), Awaiting, Standing::Undecided(at(1, Awaiting))),
-        (Some(Leaving), Opening, Standing::Decided(at(1, Opening))),
-        (Some(Leaving), Serving, Standing::Decided(at(1, Serving))),
-        (Some(Left), Serving, Standing::Idle(2)),
-        (None, Cancelled, Standing::Cancelled(at(1, Cancelled))),
-        (Some(Leaving), Cancelled, Standing::Cancelled(at(1, Cancelled))),
-        (Some(Staying), Cancelled, Standing::Idle(2)),
+        (None, Awaiting, SwitchStatus::Undecided(at(1, Awaiting))),
+        (Some(Leaving), Awaiting, SwitchStatus::Undecided(at(1, Awaiting))),
+        (Some(Leaving), Opening, SwitchStatus::Decided(at(1, Opening))),
+        (Some(Leaving), Serving, SwitchStatus::Decided(at(1, Serving))),
+        (Some(Left), Serving, SwitchStatus::Idle(2)),
+        (None, Cancelled, SwitchStatus::Cancelled(at(1, Cancelled))),
+        (Some(Leaving), Cancelled, SwitchStatus::Cancelled(at(1, Cancelled))),
+        (Some(Staying), Cancelled, SwitchStatus::Idle(2)),
     ] {
         let sides = sides(source.map(|stage| at(1, stage)), Some(at(1, destination)));
-        assert_eq!(sides.standing(), expected, "{source:?} and {destination:?}");
+        assert_eq!(sides.status(), expected, "{source:?} and {destination:?}");
     }
 }
 
 #[test]
 fn the_next_switch_has_a_number_that_neither_cluster_has_used() {
-    assert_eq!(sides(None, None).standing(), Standing::Idle(1));
-    assert_eq!(sides(Some(at(5, Cancelled)), Some(at(4, Left))).standing(), Standing::Idle(6));
+    assert_eq!(sides(None, None).status(), SwitchStatus::Idle(1));
+    assert_eq!(sides(Some(at(5, Cancelled)), Some(at(4, Left))).status(), SwitchStatus::Idle(6));
 }
 
 #[test]
 fn a_source_that_shows_an_earlier_switch_has_not_followed_yet() {
     let sides = sides(Some(at(1, Left)), Some(at(3, Serving)));
-    assert_eq!(sides.standing(), Standing::Decided(at(3, Serving)));
+    assert_eq!(sides.status(), SwitchStatus::Decided(at(3, Serving)));
 }
 
 #[test]
 fn a_switch_is_unfinished_until_its_mirrors_are_reversed() {
     let mut sides = sides(Some(at(1, Left)), Some(at(1, Serving)));
     fence(&mut sides.source, "west", 1);
-    assert_eq!(sides.standing(), Standing::Decided(at(1, Serving)));
+    assert_eq!(sides.status(), SwitchStatus::Decided(at(1, Serving)));
     assert_eq!(sides.fenced(1), ["orders"]);
     assert!(sides.fenced(2).is_empty());
 }
 
 #[test]
 fn a_switch_in_the_other_direction_must_end_first() {
-    assert_eq!(sides(Some(at(1, Awaiting)), None).standing(), Standing::Opposed);
-    assert_eq!(sides(Some(at(1, Serving)), Some(at(1, Leaving))).standing(), Standing::Opposed);
+    assert_eq!(sides(Some(at(1, Awaiting)), None).status(), SwitchStatus::Opposed);
+    assert_eq!(sides(Some(at(1, Serving)), Some(at(1, Leaving))).status(), SwitchStatus::Opposed);
 
     let mut sides = sides(Some(at(1, Serving)), Some(at(1, Left)));
     fence(&mut sides.destination, "east", 1);
-    assert_eq!(sides.standing(), Standing::Opposed);
+    assert_eq!(sides.status(), SwitchStatus::Opposed);
     // The fence of a failover belongs to no switch.
     fence(&mut sides.destination, "east", 0);
-    assert_eq!(sides.standing(), Standing::Idle(2));
+    assert_eq!(sides.status(), SwitchStatus::Idle(2));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! shows. Pure.
 //!
 //! For `undo.window.ms` after an act, called the window, brokers keep what it has deleted. Each
-//! replica puts its deleted records into a folder ([`Held`]), which is called a copy here, with a
+//! replica puts its deleted records into a folder ([`UndoFolder`]), which is called a copy here, with a
 //! note on what they are and why they were deleted. A *limit* is a setting that deletes records: a
 //! retention or cleanup policy.
 
@@ -13,7 +13,9 @@ use super::{Survey, counted};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId};
-use vltava_protocol::undo::{Act, Cause, Change, Held, How, Limits, LostOffsets, Source, Topic};
+use vltava_protocol::undo::{
+    Cause, Change, DestructiveChange, How, Limits, LostOffsets, Source, Topic, UndoFolder,
+};
 use vltava_protocol::wire::records::checksum;
 
 /// Deletions in several partitions within this time count as one act.
@@ -63,7 +65,7 @@ pub(super) struct Lost {
     /// deleted.
     pub(super) since: Option<Millis>,
     /// The copies of each partition, the best first.
-    pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, Held)>>,
+    pub(super) copies: BTreeMap<PartitionId, Vec<(NodeId, UndoFolder)>>,
     /// The time of the deletion.
     pub(super) time: Millis,
     /// The last restoration of the records: the key of its act, the new topic's name, and its source.
@@ -75,7 +77,7 @@ pub(super) struct Lost {
 }
 
 /// The kept folders of one act by topic name, each with the broker that has it.
-type FoldersByTopic<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a Held)>>;
+type FoldersByTopic<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a UndoFolder)>>;
 
 /// The earlier restorations, indexed by topic id.
 #[derive(Default)]
@@ -90,7 +92,7 @@ struct Restorations<'a> {
 ///
 /// Being whole counts most: a replica that was in sync, and has synced its log, has all committed
 /// records.
-pub(super) fn rank(held: &Held) -> impl Ord + use<> {
+pub(super) fn rank(held: &UndoFolder) -> impl Ord + use<> {
     let is_whole = held.is_complete && held.epoch.is_some();
     let note = &held.note;
     match note.cause {
@@ -105,7 +107,7 @@ pub(super) fn rank(held: &Held) -> impl Ord + use<> {
 }
 
 /// The offsets that an act has taken from one replica, including those that are no longer kept.
-fn taken_offsets(held: &Held) -> Range<Offset> {
+fn taken_offsets(held: &UndoFolder) -> Range<Offset> {
     held.note.start - held.given_up..held.taken_to.unwrap_or(held.note.end)
 }
 
@@ -294,7 +296,12 @@ impl Restorations<'_> {
     ///
     /// `held` has the folders of one act, each with its broker. `deleted` is the time at which the
     /// whole topic was deleted, or `None` if it has only lost records from the start of its logs.
-    fn lost(&self, topic: &Topic, held: Vec<(NodeId, &Held)>, deleted: Option<Millis>) -> Lost {
+    fn lost(
+        &self,
+        topic: &Topic,
+        held: Vec<(NodeId, &UndoFolder)>,
+        deleted: Option<Millis>,
+    ) -> Lost {
         let since = if deleted.is_none() {
             held.iter().map(|(_, held)| held.note.since).min()
         } else {
@@ -333,7 +340,7 @@ impl Restorations<'_> {
     }
 
     /// The entry of a deleted topic.
-    fn deletion(&self, key: &str, act: &Act, lost: Lost) -> Entry {
+    fn deletion(&self, key: &str, act: &DestructiveChange, lost: Lost) -> Entry {
         let name = lost.topic.name.clone();
         let gave_way_to = self.moves.get(&lost.topic.id);
         let verb = if gave_way_to.is_some() { "replaced by undo" } else { "deleted" };
@@ -420,7 +427,7 @@ impl Survey {
             });
             let what =
                 format!("{} removed{}", counted(acls.len(), "ACL"), example.unwrap_or_default());
-            let Act { time, who, .. } = first_act;
+            let DestructiveChange { time, who, .. } = first_act;
             entries.push(new_entry(request, *time, who, "", what, Kind::Acls(acls)));
         }
         entries
@@ -466,7 +473,7 @@ impl Survey {
         notes.sort_by_key(|(topic_and_principal, _, held)| (*topic_and_principal, held.note.since));
 
         // Each act has its topic and principal, the time of its first note, and its folders.
-        let mut acts: Vec<(_, Millis, Vec<(NodeId, &Held)>)> = Vec::new();
+        let mut acts: Vec<(_, Millis, Vec<(NodeId, &UndoFolder)>)> = Vec::new();
         for (topic_and_principal, broker, held) in notes {
             if let Some((previous, first_time, copies)) = acts.last_mut()
                 && *previous == topic_and_principal

@@ -6,7 +6,7 @@
 //!    its log (`log::undo`). Each coordinator notes the offsets of its groups, and how open transactions end
 //!    (`groups::losses`, `groups::receipts`, `transactions::deleted_topics`).
 //! 2. [`Survey::take`] asks all brokers until they have done that, and `acts` makes one list of their answers.
-//! 3. [`Plan::of`] chooses the best log of each partition, has the controller check the new topic, and names each
+//! 3. [`Plan::for_entry`] chooses the best log of each partition, has the controller check the new topic, and names each
 //!    difference between what the act took and what is left.
 //! 4. [`Plan::execute`] sends the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
 //!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
@@ -43,7 +43,7 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
 use vltava_protocol::text::counted;
 use vltava_protocol::types::{Millis, NodeId, OFFSETS_TOPIC, Offset};
-use vltava_protocol::undo::{Change, Held, Holdings, Obstacle, Source, Topic};
+use vltava_protocol::undo::{Change, Holdings, Obstacle, Source, Topic, UndoFolder};
 use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::metadata::MetadataRequest;
 use vltava_runtime::pause::Pause;
@@ -260,7 +260,7 @@ impl Survey {
     }
 
     /// Lists every kept folder, with the broker that has it.
-    fn held(&self) -> impl Iterator<Item = (NodeId, &Held)> {
+    fn held(&self) -> impl Iterator<Item = (NodeId, &UndoFolder)> {
         self.brokers.iter().flat_map(|(id, holdings)| holdings.held.iter().map(|held| (*id, held)))
     }
 

@@ -62,7 +62,7 @@ pub struct Plan {
 
 impl Plan {
     /// Plans how to undo the act `entry`. Changes nothing in the cluster.
-    pub fn of<'a>(
+    pub fn for_entry<'a>(
         cluster: &'a mut Cluster,
         survey: &'a Survey,
         entry: &'a Entry,
@@ -324,7 +324,7 @@ impl Plan {
             let Some(entry) = survey.entries().into_iter().find(|entry| entry.id == self.id) else {
                 return Ok(None);
             };
-            Self::of(cluster, &survey, &entry, &self.names).await.map(Some)
+            Self::for_entry(cluster, &survey, &entry, &self.names).await.map(Some)
         });
         let plan = planned.await?;
         match plan.iter().flat_map(|plan| &plan.doubts).find(|doubt| !self.doubts.contains(doubt)) {

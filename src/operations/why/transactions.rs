@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::answer::Answer;
 use super::lso::{Facts, Known, Open, explain};
 use vltava_client::admin::topics;
-use vltava_client::admin::transactions::{of_producers, producers_request};
+use vltava_client::admin::transactions::{find_by_producer_ids, producers_request};
 use vltava_client::offsets::{LATEST, list_offset};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::clock::Clock;
@@ -67,7 +67,8 @@ async fn earliest_open_transaction(
         return Ok(None);
     };
 
-    let listed = of_producers(cluster, vec![state.producer_id]).await?.remove(&state.producer_id);
+    let listed =
+        find_by_producer_ids(cluster, vec![state.producer_id]).await?.remove(&state.producer_id);
     let known = listed.map(|(coordinator, described)| {
         let has_partition = described.topics.iter().any(|topic| {
             topic.topic == partition.topic && topic.partitions.contains(&partition.partition)

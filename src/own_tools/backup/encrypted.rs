@@ -15,7 +15,7 @@ use vltava_tools::options::Exception;
 pub(super) fn master_keys(parsed: &Parsed) -> Result<Option<MasterKeys>, Exception> {
     let Some(path) = parsed.value("encryption-keys") else { return Ok(None) };
     let file = key_file::open(path, || vault_settings(parsed.value("vault-config")));
-    Ok(Some(MasterKeys::of(file.map_err(Exception::plain)?)))
+    Ok(Some(MasterKeys::new(file.map_err(Exception::plain)?)))
 }
 
 /// Encrypts the `batches` of the file `name` with a new data key, which the master key named `master`

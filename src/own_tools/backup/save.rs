@@ -233,7 +233,7 @@ impl Saver<'_> {
             add_unlisted_groups(&mut groups, &self.previous.groups);
         }
 
-        let metadata = admin::topics::whole(cluster).await?;
+        let metadata = admin::topics::metadata_with_hidden(cluster).await?;
         let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
         let mut listed: Vec<_> = metadata.topics.iter().collect();

@@ -118,7 +118,7 @@ mod tests {
     fn leaderships_go_to_replicas_in_sync_and_come_back() {
         let replicas: [&[NodeId]; 6] =
             [&[3, 1, 2], &[3, 2, 1], &[1, 3, 2], &[2, 3, 1], &[3, 1], &[3]];
-        let mut layout = Layout::of(&["", "", ""], &replicas);
+        let mut layout = Layout::for_tests(&["", "", ""], &replicas);
         layout.partitions.get_mut(&TopicPartition::new("t", 4)).expect("known").in_sync = vec![3];
         let taken = take_from(&layout, 3);
         assert_eq!(orders(&taken), ["t-0 [1, 2, 3]", "t-1 [2, 1, 3]"]);
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_is_not_preferred_only_needs_an_election() {
-        let mut layout = Layout::of(&["", ""], &[&[1, 2]]);
+        let mut layout = Layout::for_tests(&["", ""], &[&[1, 2]]);
         layout.partitions.values_mut().for_each(|partition| partition.leader = Some(2));
         let handover = take_from(&layout, 2);
         assert!(handover.targets.is_empty() && handover.elections.len() == 1);

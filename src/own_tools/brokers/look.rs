@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_client::admin::log_dirs;
 use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
-use vltava_operations::health::{self, Seen};
+use vltava_operations::health::{self, ClusterState};
 use vltava_planner::layout::{Broker, Layout, Partition};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -21,14 +21,14 @@ pub(crate) type Sizes = BTreeMap<TopicPartition, BTreeMap<NodeId, u64>>;
 
 /// Reads the metadata of a cluster. Fails if the user may not see all of it, because a plan for a part
 /// would look like a complete one.
-pub(crate) async fn whole(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    let seen = health::look(cluster).await?;
+pub(crate) async fn whole(cluster: &mut Cluster) -> Result<ClusterState, ClientError> {
+    let seen = health::read_metadata(cluster).await?;
     refuse(seen.unseen())?;
     Ok(seen)
 }
 
 /// Everything that a verdict on stopping a node needs. Fails as [`whole`] does.
-pub(crate) async fn before_stop(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+pub(crate) async fn before_stop(cluster: &mut Cluster) -> Result<ClusterState, ClientError> {
     let mut seen = health::examine(cluster).await?;
     refuse(seen.unseen())?;
     seen.read_min_isr(cluster).await?;
@@ -125,7 +125,7 @@ async fn disks(cluster: &mut Cluster) -> Result<Disks, ClientError> {
 }
 
 /// Converts the state of a cluster into the planner's layout, without sizes and cordons.
-pub(crate) fn layout_of(seen: &Seen) -> Layout {
+pub(crate) fn layout_of(seen: &ClusterState) -> Layout {
     let brokers = seen.brokers.iter().map(|broker| {
         let host = broker.host.clone();
         let rack = broker.rack.clone();

@@ -552,7 +552,7 @@ mod tests {
 
     #[test]
     fn a_cancelled_move_is_no_success() {
-        let layout = Layout::of(&["", "", ""], &[&[1, 2], &[2, 1]]);
+        let layout = Layout::for_tests(&["", "", ""], &[&[1, 2], &[2, 1]]);
         let target =
             |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
         let lacking =

@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_busiest_broker_determines_the_time() {
-        let layout = Layout::of(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
+        let layout = Layout::for_tests(&["", "", ""], &[&[1, 2], &[1, 2], &[2, 1]]);
         let target =
             |number, replicas: &[NodeId]| (TopicPartition::new("t", number), replicas.to_vec());
         let targets = [target(0, &[3, 2]), target(1, &[1, 3]), target(2, &[1, 2])].into();

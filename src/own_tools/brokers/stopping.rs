@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use vltava_operations::health::Seen;
+use vltava_operations::health::ClusterState;
 use vltava_planner::layout::Layout;
 use vltava_protocol::problems::{Code, Severity};
 use vltava_protocol::types::{NodeId, TopicPartition};
@@ -46,7 +46,7 @@ impl fmt::Display for Harm {
 }
 
 /// Lists the harm that stopping node `id` would do, and the reasons why harm cannot be ruled out.
-pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
+pub(crate) fn harm(seen: &ClusterState, layout: &Layout, id: NodeId) -> Vec<Harm> {
     let shared =
         layout.hosted(id).filter(|(_, partition)| layout.others_in_sync(partition, id).count() > 0);
     let topics = shared.map(|(place, _)| place.topic.as_str());
@@ -63,7 +63,7 @@ pub(crate) fn harm(seen: &Seen, layout: &Layout, id: NodeId) -> Vec<Harm> {
 }
 
 /// Marks the nodes that cannot stand in for another, although the metadata does not show that yet.
-pub(crate) fn discount_failing(seen: &Seen, layout: &mut Layout) {
+pub(crate) fn discount_failing(seen: &ClusterState, layout: &mut Layout) {
     let stuck = seen
         .problems
         .iter()
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn partitions_that_need_a_broker() {
-        let mut layout = Layout::of(&["", "", ""], &[&[1], &[1, 2], &[1, 2, 3], &[2, 3]]);
+        let mut layout = Layout::for_tests(&["", "", ""], &[&[1], &[1, 2], &[1, 2, 3], &[2, 3]]);
         assert_eq!(found(&layout, 1), ["t-0 is offline meanwhile: no other replica is in sync"]);
         assert!(found(&layout, 3).is_empty());
         for partition in layout.partitions.values_mut() {

@@ -11,7 +11,7 @@ use super::model::Item;
 use super::overrides::Overrides;
 use crate::command::Failure;
 use vltava_client::admin::{TIMEOUT_MS, topics};
-use vltava_client::internal_topic::each_record;
+use vltava_client::internal_topic::for_each_record;
 use vltava_client::offsets::{EARLIEST, LATEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch, produce};
@@ -180,7 +180,7 @@ async fn read_latest_values(
 
         // `each_record` advances `next`.
         let before = next;
-        let read = each_record::<()>(
+        let read = for_each_record::<()>(
             &data.records.unwrap_or_default(),
             &mut next,
             UNPACKED_MAX,

@@ -158,7 +158,9 @@ impl Plan {
                     continue;
                 }
                 // Allowing access to a tag reveals the fields that are masked by it.
-                Item::Acl(acl) if acl.is_of_tags() && !item.is_denial() => needs.push(UNMASK),
+                Item::Acl(acl) if acl.is_about_masked_fields() && !item.is_denial() => {
+                    needs.push(UNMASK)
+                }
                 Item::LinkSetting(link, key) => needs = link_needs(present, link, key, Some(value)),
                 _ => {}
             }
@@ -210,7 +212,9 @@ impl Plan {
                 Item::LinkSetting(..) if !has_entry => continue,
                 Item::LinkSetting(link, key) => needs = link_needs(present, link, key, None),
                 // Removing a denial of a tag may reveal the fields that are masked by it.
-                Item::Acl(acl) if acl.is_of_tags() && item.is_denial() => needs.push(UNMASK),
+                Item::Acl(acl) if acl.is_about_masked_fields() && item.is_denial() => {
+                    needs.push(UNMASK)
+                }
                 _ => {}
             }
             self.push(item, Action::Remove, needs);
@@ -345,7 +349,7 @@ impl Plan {
         config: &Config,
         limits: &Settings,
     ) -> Result<(), String> {
-        let rules = TopicRules::of(config);
+        let rules = TopicRules::from_config(config);
 
         // Apply each step to a copy of the topics, and check the result.
         let mut after = present.topics.clone();
@@ -478,7 +482,7 @@ fn is_on(settings: &Settings, key: &str) -> bool {
 
 /// Whether a topic protects its data less if its settings change from `before` to `after`.
 fn may_reveal_data(before: &Settings, after: &Settings) -> bool {
-    let lifts_masks = !masks::lifted(before, after).is_empty();
+    let lifts_masks = !masks::uncovered_tags(before, after).is_empty();
     let changes_pseudonyms =
         before.contains_key(masks::SECRET) && masks::changes_pseudonyms(before, after);
     let turns_mask_into_pseudonym = masks::listed(after, masks::PSEUDONYM_TAGS).iter().any(|tag| {

@@ -39,7 +39,7 @@ impl Kubernetes {
     pub(super) fn for_pod() -> Result<Self, Failure> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let api = Api::of_pod(&variables.collect_map()).map_err(Failure::new)?;
+        let api = Api::for_pod(&variables.collect_map()).map_err(Failure::new)?;
         let namespace = api
             .namespace()
             .ok_or_else(|| {

@@ -112,7 +112,7 @@ impl Factors {
 
     /// Returns new replicas for the partitions that have too few.
     pub(super) fn raised(&self, layout: &Layout) -> Result<Assignment, Failure> {
-        factors::raised(layout, self.brokers.iter().copied(), |topic: &str| {
+        factors::raise_factors(layout, self.brokers.iter().copied(), |topic: &str| {
             self.topics.get(topic).map(|factor| factor.wanted)
         })
         .map_err(Failure::new)

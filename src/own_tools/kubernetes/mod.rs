@@ -143,7 +143,12 @@ impl Job {
     }
 
     fn properties(&self) -> Result<Vec<(String, String)>, Failure> {
-        Ok(self.command_config.as_deref().map(tool::properties_of).transpose()?.unwrap_or_default())
+        Ok(self
+            .command_config
+            .as_deref()
+            .map(tool::read_properties)
+            .transpose()?
+            .unwrap_or_default())
     }
 
     /// Creates a client of the nodes at `servers`. That is done only when one is needed, because
@@ -153,7 +158,7 @@ impl Job {
     }
 
     fn controllers(&self) -> Result<Cluster, Failure> {
-        Ok(self.client(&self.plan.controllers)?.of_controllers())
+        Ok(self.client(&self.plan.controllers)?.for_controllers())
     }
 
     /// The longest wait for one thing.

@@ -144,7 +144,7 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
     let saved = until(job.timeout(), async || {
         let mut saved = Throttles::default();
         for batch in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
-            saved.topics.extend(settings::of_topics(cluster, batch, &LISTS).await?);
+            saved.topics.extend(settings::topic_values(cluster, batch, &LISTS).await?);
         }
         // Only `*` is permanent. A list of single replicas is left from a move that has ended.
         for lists in saved.topics.values_mut() {

@@ -127,7 +127,7 @@ fn replicas_are_added_in_other_racks_and_removed_only_with_a_reason() {
         Factors::new(&Plan { topics, ..plan([pool("node", 1, brokers)]) }, record)
     };
     let none = Record::default();
-    let mut layout = Layout::of(&["a", "a", "b"], &[&[1], &[2, 3, 1]]);
+    let mut layout = Layout::for_tests(&["a", "a", "b"], &[&[1], &[2, 3, 1]]);
     let raised = factors(3, Some(2), &none).raised(&layout).expect("there is room");
     assert_eq!(Vec::from_iter(raised.into_values()), [[1, 3]]);
     assert!(factors(1, None, &none).lowered(&layout).is_empty());
@@ -184,8 +184,11 @@ fn a_broker_is_new_although_it_has_got_a_replica() {
     let mut replicas = vec![[1, 2].as_slice(); 10];
     replicas.push(&[1, 3]);
     let brokers = [1, 2, 3, 4].into();
-    assert_eq!(scaling::nearly_empty(&Layout::of(&[""; 4], &replicas), &brokers), [3, 4].into());
-    assert!(scaling::nearly_empty(&Layout::of(&[""; 4], &[]), &brokers).is_empty());
+    assert_eq!(
+        scaling::nearly_empty(&Layout::for_tests(&[""; 4], &replicas), &brokers),
+        [3, 4].into()
+    );
+    assert!(scaling::nearly_empty(&Layout::for_tests(&[""; 4], &[]), &brokers).is_empty());
 }
 
 #[test]

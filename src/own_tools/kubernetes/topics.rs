@@ -138,7 +138,9 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
     // A topic that is older than a rule need not meet it, so rules can be checked only if the
     // existing topics are known.
     let rules = if knows_topics {
-        present.config(job, controllers.as_ref(), "").and_then(|config| TopicRules::of(&config))
+        present
+            .config(job, controllers.as_ref(), "")
+            .and_then(|config| TopicRules::from_config(&config))
     } else {
         None
     };

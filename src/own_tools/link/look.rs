@@ -150,7 +150,7 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
     }
 
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
-    for (name, settings) in admin::settings::of_topics(cluster, topics.keys(), &keys).await? {
+    for (name, settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await? {
         topics.entry(name).and_modify(|topic| topic.settings = settings);
     }
     Ok(topics)
@@ -184,7 +184,7 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientErro
             text: format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"),
             is_portable: portable.map(ResourceType::code).contains(&acl.resource_type)
                 && acl.bound_role().is_none()
-                && !acl.is_of_tags(),
+                && !acl.is_about_masked_fields(),
             is_of_nodes: acl.operation == Operation::ClusterAction.code(),
             principal: acl.principal,
         }

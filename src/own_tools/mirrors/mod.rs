@@ -189,7 +189,7 @@ pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Fa
         }
         return Ok(Properties::new());
     };
-    tool::properties_of(path).map_err(|thrown| {
+    tool::read_properties(path).map_err(|thrown| {
         Failure::misread(format!("the file of --{option} cannot be read: {}", thrown.message))
     })
 }

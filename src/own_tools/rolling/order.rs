@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn the_active_controller_is_last() {
-        let mut layout = Layout::of(&["", "", "", ""], &[]);
+        let mut layout = Layout::for_tests(&["", "", "", ""], &[]);
         layout.voters = [1, 2, 3].map(|id| (id, true)).into();
         assert_eq!(order(members(&layout, &BTreeMap::new()), 2), [4, 1, 3, 2]);
         layout.voters = [3001, 3002].map(|id| (id, true)).into();

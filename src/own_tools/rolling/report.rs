@@ -9,7 +9,7 @@ use super::order::{self, Member};
 use crate::brokers::stopping;
 use crate::command::{FAILED, Failure, list};
 use crate::units;
-use vltava_operations::health::Seen;
+use vltava_operations::health::ClusterState;
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 use vltava_tools::say;
@@ -22,7 +22,7 @@ pub(crate) struct Harm(BTreeMap<NodeId, Vec<stopping::Harm>>);
 
 impl Harm {
     /// Works out what stopping each of `members` would break.
-    pub(crate) fn assess(seen: &Seen, layout: &Layout, members: &[Member]) -> Self {
+    pub(crate) fn assess(seen: &ClusterState, layout: &Layout, members: &[Member]) -> Self {
         let mut by_node = BTreeMap::new();
         for member in members {
             let harm = stopping::harm(seen, layout, member.id);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::order::Member;
 use vltava_client::{Cluster, Connection};
-use vltava_operations::health::{self, Level, Seen};
+use vltava_operations::health::{self, ClusterState, Level};
 use vltava_protocol::types::NodeId;
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -56,7 +56,7 @@ impl Witness {
 
 impl Watcher<'_> {
     /// Waits until all nodes are healthy and all replicas are in sync. The error says what is still unhealthy.
-    pub(crate) async fn await_healthy(&mut self) -> Result<Seen, String> {
+    pub(crate) async fn await_healthy(&mut self) -> Result<ClusterState, String> {
         let end = Instant::now() + self.time_limit;
         loop {
             let why = match health::examine(self.cluster).await {
@@ -166,7 +166,7 @@ impl Watcher<'_> {
 ///
 /// A healthy verdict is not enough: a controller that is down counts as a follower for some seconds,
 /// and restarting the next one then would leave no majority.
-fn is_back(seen: &Seen, id: NodeId, since: Duration) -> bool {
+fn is_back(seen: &ClusterState, id: NodeId, since: Duration) -> bool {
     let is_broker = seen.brokers.iter().any(|broker| broker.broker_id == id);
     let mut voters = seen.quorum.iter().flat_map(|quorum| &quorum.current_voters);
     let is_known = is_broker || voters.any(|voter| voter.replica_id == id);
@@ -175,7 +175,7 @@ fn is_back(seen: &Seen, id: NodeId, since: Duration) -> bool {
 }
 
 /// A broker other than `id` that is not serving, if there is one.
-fn other_fenced_broker(seen: &Seen, id: NodeId) -> Option<NodeId> {
+fn other_fenced_broker(seen: &ClusterState, id: NodeId) -> Option<NodeId> {
     let others = seen.brokers.iter().filter(|broker| broker.is_fenced && broker.broker_id != id);
     others.map(|broker| broker.broker_id).next()
 }
@@ -266,7 +266,7 @@ mod tests {
             current_voters: vec![voter(1, 90_000), voter(2, 89_000)],
             ..Default::default()
         };
-        let seen = Seen { quorum: Some(quorum), ..Seen::default() };
+        let seen = ClusterState { quorum: Some(quorum), ..ClusterState::default() };
         assert_eq!(seen.level(), Level::Healthy, "one second is no silence");
         assert!(!is_back(&seen, 2, Duration::from_millis(900)), "this was before its restart");
         assert!(is_back(&seen, 2, Duration::from_millis(1_100)));

@@ -72,7 +72,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 /// the registry of those brokers on this machine.
 async fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
     let mut properties = match parsed.value("command-config") {
-        Some(path) => tool::properties_of(path).map_err(|thrown| {
+        Some(path) => tool::read_properties(path).map_err(|thrown| {
             Failure::misread(format!(
                 "the properties cannot be read: {}",
                 Failure::from(thrown).why

@@ -28,7 +28,7 @@ use commands::Commands;
 use plan::{Plan, Software, Survey};
 use replacing::Takeover;
 use vltava_client::Cluster;
-use vltava_operations::health::Seen;
+use vltava_operations::health::ClusterState;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::nodes::TAKEOVER as TOOL;
 use vltava_tools::{complain, say, tool};
@@ -107,7 +107,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
 /// Asks each node for its program.
 async fn survey(
     watcher: &mut Watcher<'_>,
-    seen: &Seen,
+    seen: &ClusterState,
     members: &[Member],
     parsed: &Parsed,
 ) -> Survey {

@@ -81,7 +81,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     }
     let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone)
         .with_groups(facts.has_groups);
-    let login = Principal::of(who).in_groups(facts.groups.clone());
+    let login = Principal::parse(who).in_groups(facts.groups.clone());
     let membership = authorizer.membership(&image, &login, &facts.host);
     let subject = Subject { principal: who, host: &facts.host, membership: membership.as_ref() };
     let action = Action {
@@ -127,13 +127,15 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
 /// The answer if Open Policy Agent decides: it shows the input to post there. The tool does not send
 /// that itself, because the server's address is often valid only on a node.
 fn by_policy(facts: &Facts, action: &str) -> Answer {
-    let login = Principal::of(&facts.principal).in_groups(facts.groups.clone());
+    let login = Principal::parse(&facts.principal).in_groups(facts.groups.clone());
     let sender =
         Sender { has_groups: facts.has_groups, ..Sender::over_http(&login, &facts.host, "") };
     let operation = facts.operation;
     let resource_type = facts.resource_type;
-    let input =
-        opa::input(&sender, &Question::of(Action { operation, resource_type, name: &facts.name }));
+    let input = opa::input(
+        &sender,
+        &Question::from_action(Action { operation, resource_type, name: &facts.name }),
+    );
     let cause = Cause::new(
         "Open Policy Agent decides about all but super.users, and ACLs have no effect",
     )
@@ -162,7 +164,7 @@ fn other_groups(
     let groups: BTreeSet<&str> =
         facts.acls.iter().filter_map(|acl| acl.principal.strip_prefix(GROUP)).collect();
     let changes_answer = |name: &&str| {
-        let login = Principal::of(principal).in_groups(Groups::new([*name]).unwrap_or_default());
+        let login = Principal::parse(principal).in_groups(Groups::new([*name]).unwrap_or_default());
         let membership = authorizer.membership(image, &login, host);
         let subject = Subject { principal, host, membership: membership.as_ref() };
         authorizer.decide(image, subject, action).is_allowed() != is_allowed
@@ -225,7 +227,7 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
             "its pattern is a literal name; for a prefix it needs --resource-pattern-type prefixed",
         ),
         // The permission to see masked fields is an ACL for a topic name of the form `/tags/TAG/TOPIC`.
-        (true, true) if facts.name.starts_with(TAGS) && !acl.is_of_tags() => {
+        (true, true) if facts.name.starts_with(TAGS) && !acl.is_about_masked_fields() => {
             Some("only a name or a prefix that begins with /tags/ shows masked fields")
         }
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {

@@ -286,7 +286,7 @@ impl Link {
     }
 
     /// Whether a release up to 0.3.0 would misunderstand the link.
-    pub fn is_of_platforms(&self) -> bool {
+    pub fn needs_platforms_feature(&self) -> bool {
         self.is_offer()
             || self.prefix().or(self.get(OPENED_BY)).is_some()
             || self.topic_settings().next().is_some()

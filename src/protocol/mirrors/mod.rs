@@ -32,7 +32,7 @@ pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.
 pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
 
 /// Whether `kind` is one of the resource types of mirrors.
-pub const fn is_of_mirrors(kind: i8) -> bool {
+pub const fn is_mirror_resource(kind: i8) -> bool {
     matches!(kind, LINK..=SWITCH)
 }
 

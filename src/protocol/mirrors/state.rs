@@ -61,7 +61,7 @@ impl Phase {
     ];
 
     /// Reads the phase from an encoded [`Mirror`]. A phase of a later release counts as paused.
-    pub fn of(text: &str) -> Option<Self> {
+    pub fn decode(text: &str) -> Option<Self> {
         let name: String = field(text, "phase")?;
         let entry = Self::NAMES.into_iter().find(|(_, phase_name)| *phase_name == name);
         Some(entry.map_or(Self::Paused, |(phase, _)| phase))
@@ -93,7 +93,7 @@ impl Handover {
     }
 
     /// The value with this name.
-    pub fn of(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         [Self::Switched, Self::FenceDue, Self::Fenced, Self::Unfenced]
             .into_iter()
             .find(|handover| handover.name() == name)
@@ -169,13 +169,13 @@ impl Mirror {
     pub fn decode(text: &str) -> Option<Self> {
         Some(Self {
             link: field(text, "link")?,
-            phase: Phase::of(text)?,
+            phase: Phase::decode(text)?,
             source_cluster: field(text, "source.cluster")?,
             source_topic: field(text, "source.topic").unwrap_or_default(),
             generation: field(text, "generation")?,
             may_cut: field(text, "may.cut")?,
             is_in_order: field(text, "in.order")?,
-            handover: field::<String>(text, "handover").as_deref().and_then(Handover::of),
+            handover: field::<String>(text, "handover").as_deref().and_then(Handover::from_name),
             source_name: field(text, "source.name"),
         })
     }

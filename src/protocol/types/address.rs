@@ -36,7 +36,7 @@ impl<'a> Address<'a> {
     }
 
     /// Reads `NAME://host:port`. The name of a listener is required, and may have any characters.
-    pub fn of_listener(text: &'a str) -> Option<Self> {
+    pub fn parse_listener(text: &'a str) -> Option<Self> {
         if !text.contains("://") {
             return None;
         }
@@ -44,7 +44,7 @@ impl<'a> Address<'a> {
     }
 
     /// Reads the address of an HTTP listener, which may end with a slash as URLs do.
-    pub fn of_http(text: &'a str) -> Option<Self> {
+    pub fn parse_http(text: &'a str) -> Option<Self> {
         let text = text.trim();
         Self::parse(text.strip_suffix('/').unwrap_or(text)).ok()
     }
@@ -122,9 +122,9 @@ mod tests {
             assert_eq!(Address::parse(text), Err(BadAddress::Form), "{text}");
         }
         assert_eq!(Address::parse("h:65536"), Err(BadAddress::Port));
-        assert_eq!(Address::of_listener("h:1"), None);
-        assert_eq!(Address::of_listener("a+b://:1").map(|it| it.protocol), Some("a+b"));
-        let shown = Address::of_http("http://[::]:8081/").map(|it| it.to_string());
+        assert_eq!(Address::parse_listener("h:1"), None);
+        assert_eq!(Address::parse_listener("a+b://:1").map(|it| it.protocol), Some("a+b"));
+        let shown = Address::parse_http("http://[::]:8081/").map(|it| it.to_string());
         assert_eq!(shown.as_deref(), Some("[::]:8081"));
     }
 

@@ -78,7 +78,7 @@ impl Quorum {
     }
 
     /// Caches a leader's address that another node has reported.
-    pub fn hear_address(&self, id: NodeId, address: Address) {
+    pub fn cache_address(&self, id: NodeId, address: Address) {
         let mut addresses = self.0.addresses.lock();
         if addresses.len() >= ADDRESSES_MAX && !addresses.contains_key(&id) {
             addresses.clear();
@@ -125,7 +125,7 @@ fn supported_kraft_versions(response: &ApiVersionsResponse) -> Result<(i16, i16)
 impl QuorumActor {
     /// Sends ApiVersions to a future voter at its own endpoint, so that no unreachable voter is added.
     pub(crate) fn ask_versions(&mut self, ticket: u64, voter: &Voter, ctx: &mut Context<Self>) {
-        let Some(endpoint) = voter.at(self.quorum.listener()) else { return };
+        let Some(endpoint) = voter.endpoint_for(self.quorum.listener()) else { return };
         let request = ApiVersionsRequest {
             client_software_name: "vltava".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -108,7 +108,7 @@ fn error_from_wire(code: i16) -> Option<ErrorCode> {
 
 /// The address of voter `id` for `listener`.
 fn voter_address(voters: &VoterSet, id: NodeId, listener: &str) -> Option<Address> {
-    let endpoint = voters.get(id)?.at(listener)?;
+    let endpoint = voters.get(id)?.endpoint_for(listener)?;
     Some((endpoint.host.clone(), endpoint.port))
 }
 
@@ -272,7 +272,7 @@ impl QuorumActor {
 
         for node in response.node_endpoints {
             if let Ok(port) = u16::try_from(node.port) {
-                self.quorum.hear_address(node.node_id, (node.host, port));
+                self.quorum.cache_address(node.node_id, (node.host, port));
             }
         }
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

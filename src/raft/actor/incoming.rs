@@ -186,7 +186,7 @@ fn write_snapshot(
     backup: Option<&SnapshotBackup>,
 ) -> Result<(SnapshotId, usize), Error> {
     contents.last_contained_log_timestamp = image.provenance.timestamp;
-    let id = SnapshotId::of(image.provenance);
+    let id = SnapshotId::from_provenance(image.provenance);
     let bytes = snapshot::encode(image, &contents, now)?;
     snapshot::write(&**files, dir, id, &bytes)?;
     if let Some(backup) = backup {
@@ -209,7 +209,7 @@ impl Handler<OfferImage> for QuorumActor {
     fn handle(&mut self, OfferImage(image): OfferImage, ctx: &mut Context<Self>) {
         let now = self.now();
         let Some(core) = &self.core else { return };
-        let id = SnapshotId::of(image.provenance);
+        let id = SnapshotId::from_provenance(image.provenance);
         let committed = core.machine.high_watermark().unwrap_or(0);
         let is_covered =
             core.store.snapshots().last().is_some_and(|latest| id.offset <= latest.offset);

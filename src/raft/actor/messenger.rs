@@ -44,7 +44,7 @@ impl QuorumActor {
         if self.quorum.abstains() {
             return None;
         }
-        let endpoint = voter.at(self.quorum.listener())?;
+        let endpoint = voter.endpoint_for(self.quorum.listener())?;
         Some((voter.key, (endpoint.host.clone(), endpoint.port)))
     }
 

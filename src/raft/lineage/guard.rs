@@ -117,7 +117,7 @@ impl Quorum {
 
     /// The message for the operator, if a node of another history has lately fetched from this
     /// controller.
-    pub fn stranger(&self) -> Option<String> {
+    pub fn foreign_node_problem(&self) -> Option<String> {
         let (id, fetched_at) = (*self.0.guard.stranger.lock())?;
         if fetched_at.elapsed() >= STRANGER_MEMORY {
             return None;
@@ -128,12 +128,12 @@ impl Quorum {
     }
 
     /// The message for the operator, if this leader has found a second quorum of its cluster.
-    pub fn rivals(&self) -> Option<String> {
+    pub fn rival_quorum_problem(&self) -> Option<String> {
         self.0.guard.rivals.lock().clone()
     }
 
-    /// Sets [`Quorum::rivals`].
-    pub fn set_rivals(&self, problem: Option<String>) {
+    /// Sets [`Quorum::rival_quorum_problem`].
+    pub fn set_rival_quorum_problem(&self, problem: Option<String>) {
         *self.0.guard.rivals.lock() = problem;
     }
 
@@ -300,7 +300,7 @@ impl QuorumActor {
 
         let listener = self.quorum.listener();
         let stored_endpoint = match voters.get(me.id) {
-            Some(voter) if voters.contains(me) => voter.at(listener),
+            Some(voter) if voters.contains(me) => voter.endpoint_for(listener),
             _ => None,
         };
         let has_moved = match stored_endpoint {
@@ -323,7 +323,7 @@ impl QuorumActor {
 
         let addresses: Vec<_> = voters
             .iter()
-            .filter_map(|voter| voter.at(listener))
+            .filter_map(|voter| voter.endpoint_for(listener))
             .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .collect();
         // A voter will send a probe to its own stored address. Its seed lets it recognize that

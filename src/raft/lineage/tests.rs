@@ -89,7 +89,7 @@ fn an_observer_refuses_another_history_until_its_own_is_back() {
             }
             network.add(9093, &wrong);
             let (quorum, observing, observed) = start(observer(&far, &network));
-            until(|| quorum.objection().is_some() && wrong.stranger().is_some()).await;
+            until(|| quorum.objection().is_some() && wrong.foreign_node_problem().is_some()).await;
             assert_eq!((quorum.leader_and_epoch().epoch, quorum.leader_address()), (1, None));
             stop(&observing, observed).await;
 

@@ -32,7 +32,7 @@ impl World {
             return;
         }
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let id = *self.random.one(&ids);
+        let id = *self.random.choose(&ids);
         match self.below(12) {
             0..=2 => self.crash(id),
             3 => {
@@ -45,7 +45,7 @@ impl World {
             }
             4..=5 => {
                 // One link is cut, in one direction.
-                let other = *self.random.one(&ids);
+                let other = *self.random.choose(&ids);
                 self.cut.insert((id, other));
             }
             // The node is cut off from all others.

@@ -97,7 +97,7 @@ impl World {
     /// scheduled. With an odd seed the voters are in the log, and change.
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
-        let count = *random.one(&[3, 3, 5]);
+        let count = *random.choose(&[3, 3, 5]);
         let mut world = Self {
             random,
             now: 0,
@@ -382,7 +382,7 @@ impl World {
         let others: Vec<NodeId> = self.nodes.keys().copied().filter(|id| *id != from).collect();
         let to = match target {
             FetchTarget::Leader(id) => id,
-            FetchTarget::Anyone => *self.random.one(&others),
+            FetchTarget::Anyone => *self.random.choose(&others),
         };
         let id = self.nodes[&from].fetch;
         let reply = Reply::Failed { id, disconnected: false };

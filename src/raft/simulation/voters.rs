@@ -61,7 +61,7 @@ impl World {
                 self.nodes.iter().filter(|(_, node)| leads(node)).map(|(id, _)| *id).collect();
             let ids: Vec<_> = self.nodes.keys().copied().collect();
             for leader in leaders {
-                let id = *self.random.one(&ids);
+                let id = *self.random.choose(&ids);
                 let present_key = key(id, self.nodes[&id].directory);
                 let voters =
                     self.nodes[&leader].machine.as_ref().expect("the leader is running").voters();

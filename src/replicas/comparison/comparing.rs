@@ -108,7 +108,7 @@ impl Comparer {
                 self.answer(question).await
             } else {
                 match self.peers.ask(node, &question.request()).await {
-                    Ok(response) => Answer::of(&response)
+                    Ok(response) => Answer::from_response(&response)
                         .unwrap_or_else(|why| Answer::Unknown(format!("it {why}"))),
                     Err(code) => Answer::Unknown(format!("it does not answer ({code})")),
                 }

@@ -201,7 +201,7 @@ impl Diskless {
         let object = self.own_object(number);
         let begun = Instant::now();
         let bytes = pack(object, &mut contents.batches);
-        let path = self.path_of(object);
+        let path = self.object_path(object);
         let putting = self.storage.put_shared(&path, bytes.clone());
         let failure = match timeout(self.limits.upload, putting).await {
             Ok(put) => put.err().map(|error| error.to_string()),

@@ -125,7 +125,7 @@ impl Diskless {
     }
 
     /// The path of an object among those of all clusters.
-    pub fn path_of(&self, object: ObjectId) -> String {
+    pub fn object_path(&self, object: ObjectId) -> String {
         format!("{}/{}", self.cluster_id, object.path())
     }
 

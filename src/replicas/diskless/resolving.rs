@@ -56,7 +56,7 @@ type Stored<'a> = (Batch<'a>, Option<Reference>);
 fn parse(stored: &[u8]) -> impl Iterator<Item = Result<Stored<'_>, Error>> {
     split(stored).map(|batch| {
         let batch = batch.map_err(|error| Error::Corrupt(error.to_string()))?;
-        Ok((batch, Reference::of(&batch)?))
+        Ok((batch, Reference::parse(&batch)?))
     })
 }
 
@@ -191,7 +191,7 @@ impl Diskless {
         object: ObjectId,
         range: Range<u64>,
     ) -> Result<Bytes, archive::Error> {
-        let result = self.storage.get_shared_range(&self.path_of(object), range).await;
+        let result = self.storage.get_shared_range(&self.object_path(object), range).await;
         count(&self.counts.downloads, 1);
         match &result {
             Ok(bytes) => count(&self.counts.download_bytes, bytes.len()),

@@ -289,7 +289,7 @@ fn find_candidates(
         }
     }
 
-    spec.metrics.cleaner.looked(spec.clock.now(), max_ratio, max_delay_ms);
+    spec.metrics.cleaner.scanned(spec.clock.now(), max_ratio, max_delay_ms);
     report_uncleanable(spec);
     candidates
 }

@@ -74,7 +74,7 @@ impl PartitionManager {
         // undo and tables may concern a mirror.
         let same_mirrors = image
             .configs
-            .copies_unlike(&before.configs)
+            .differing_copies(&before.configs)
             .all(|key| key.starts_with(UNDO) || key.starts_with(TABLE));
         if !broker_changed
             && topics_with_new_limits.is_empty()
@@ -92,7 +92,7 @@ impl PartitionManager {
         let replicas = if broker_changed || !same_mirrors {
             self.spec.table.all()
         } else {
-            let changed = image.configs.topics_unlike(&before.configs);
+            let changed = image.configs.differing_topics(&before.configs);
             BTreeSet::from_iter(changed.iter().chain(&topics_with_new_limits))
                 .into_iter()
                 .filter_map(|name| image.topics.by_name(name))

@@ -197,7 +197,7 @@ fn rename_closed(
     replica: &Replica,
     name: String,
 ) -> Option<Result<PathBuf, Error>> {
-    if logs.is_of_another(replica.log_dir(), &replica.name, replica.id.topic_id) {
+    if logs.belongs_to_other_topic(replica.log_dir(), &replica.name, replica.id.topic_id) {
         tracing::warn!(partition = %replica.name, "the partition's directory belongs to another topic: leaving it in place");
         return None;
     }

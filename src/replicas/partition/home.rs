@@ -163,7 +163,7 @@ impl PartitionManager {
         name: &TopicPartition,
         id: TopicIdPartition,
     ) -> bool {
-        !self.spec.logs.is_of_another(log_dir, name, id.topic_id)
+        !self.spec.logs.belongs_to_other_topic(log_dir, name, id.topic_id)
     }
 
     /// Whether a replica may begin with an empty log, and copy its records from the leader.

@@ -88,7 +88,7 @@ mod tests {
     fn decoded(hex: &str) -> Option<Inherited> {
         let mut tags = UnknownTags::default();
         tags.push(tag::INHERITED, &vltava_testing::bytes(hex));
-        Inherited::of(&tags)
+        Inherited::from_tags(&tags)
     }
 
     /// The epochs of a log that is given by the epoch of each record.

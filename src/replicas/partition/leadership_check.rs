@@ -61,7 +61,7 @@ impl Replica {
     }
 
     /// Whether a follower's fetch should be answered at once, because a leadership check awaits its next fetch.
-    pub fn awaits_fetch_of(&self, follower: NodeId) -> bool {
+    pub fn awaits_fetch_from(&self, follower: NodeId) -> bool {
         self.leadership_checks.load(Ordering::SeqCst) > 0
             && self.machine.lock().awaits_fetch_from(follower)
     }
@@ -82,14 +82,14 @@ mod tests {
             let follower = replica.clone();
             let fetching = actix::spawn(async move {
                 loop {
-                    if follower.awaits_fetch_of(2) {
+                    if follower.awaits_fetch_from(2) {
                         follower_has(&follower, 0);
                     }
                     sleep(Duration::from_millis(1)).await;
                 }
             });
             assert!(replica.still_leads().await);
-            assert!(!replica.awaits_fetch_of(2), "the check is over");
+            assert!(!replica.awaits_fetch_from(2), "the check is over");
             fetching.abort();
             let begun = Instant::now();
             assert!(!replica.still_leads().await);

@@ -247,7 +247,7 @@ impl PartitionManager {
             self.topic_gone(topic);
             self.spec.metrics.topics.forget(&topic.name);
         }
-        for topic in image.topics.unlike(&before.topics) {
+        for topic in image.topics.differing_from(&before.topics) {
             let old = before.topics.by_id(topic.id);
             if !old.is_some_and(|old| Arc::ptr_eq(old, topic)) {
                 self.topic_changed(image, topic, old);
@@ -391,7 +391,7 @@ impl PartitionManager {
     /// this node, replaces lost ones, starts new ones, and updates their leadership. Online
     /// replicas whose partition is unchanged from `old` are skipped.
     fn topic_changed(&mut self, image: &Image, topic: &TopicImage, old: Option<&Arc<TopicImage>>) {
-        let traffic = self.spec.metrics.topics.of(&topic.name);
+        let traffic = self.spec.metrics.topics.counts(&topic.name);
         // The topic's settings are computed only if a replica is created, and only once.
         let mut settings = None;
         let mut started = Vec::new();
@@ -463,7 +463,7 @@ impl PartitionManager {
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = if wants_stray {
-            self.spec.logs.stray_of(name, id.topic_id).or_else(|| self.undo().whole_for(replica))
+            self.spec.logs.find_stray(name, id.topic_id).or_else(|| self.undo().whole_for(replica))
         } else {
             None
         };

@@ -36,7 +36,7 @@ use vltava_protocol::bucket::{Bucket, Fill};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
-use vltava_runtime::blocking::aside;
+use vltava_runtime::blocking::run_blocking;
 use vltava_runtime::supervision::{DeathWatch, Port};
 use vltava_runtime::task;
 
@@ -287,7 +287,7 @@ impl MoveTask {
         let logs = self.spec.logs.clone();
         let moving = self.moving.clone();
         let now = self.spec.clock.now();
-        let copy = aside(move || future_log::open(&logs, &moving, truncations, now)).await?;
+        let copy = run_blocking(move || future_log::open(&logs, &moving, truncations, now)).await?;
         Ok(Some((source, copy)))
     }
 
@@ -333,7 +333,7 @@ impl MoveTask {
             let now = self.spec.clock.now();
             let truncations = copy.truncations;
             // The copy moves to the blocking pool for one chunk, and comes back with the result.
-            let copying = aside(move || {
+            let copying = run_blocking(move || {
                 let copied = future_log::copy(&mut copy, &view, now)?;
                 Ok((copied, copy))
             });
@@ -349,7 +349,7 @@ impl MoveTask {
             let rate = self.rate();
             self.throttle.lock().spend(
                 copied as f64,
-                Fill::of_rate(rate, 0),
+                Fill::from_rate(rate, 0),
                 self.spec.clock.monotonic(),
             );
             if copied == 0 {
@@ -436,7 +436,7 @@ impl MoveTask {
         let wait_ms = self
             .throttle
             .lock()
-            .wait_ms(Fill::of_rate(self.rate(), 0), self.spec.clock.monotonic());
+            .wait_ms(Fill::from_rate(self.rate(), 0), self.spec.clock.monotonic());
         if wait_ms > 0 {
             let wait = Duration::from_millis(wait_ms.min(SLEEP_MAX_MS).unsigned_abs());
             tokio::time::sleep(wait).await;
@@ -499,7 +499,7 @@ impl MoveTask {
 /// Removes a directory that is no partition's log any more.
 async fn remove(logs: Arc<LogManager>, path: PathBuf) {
     let shown = path.display().to_string();
-    match aside(move || logs.remove_dir(&path)).await {
+    match run_blocking(move || logs.remove_dir(&path)).await {
         Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => {
             tracing::warn!(path = shown, %error, "cannot remove the leftover directory of a replica move")

@@ -78,7 +78,7 @@ const fn named_partition(directory: &Discovered) -> Option<&TopicPartition> {
 fn subfolders(logs: &LogManager, dir: &Path) -> io::Result<Vec<(PathBuf, Option<Millis>)>> {
     let folders = logs.files().list(dir)?.into_iter().filter(|entry| entry.is_dir);
     Ok(folders
-        .map(|entry| (dir.join(&entry.name), Kind::of_folder(&entry.name).map(|(_, time)| time)))
+        .map(|entry| (dir.join(&entry.name), Kind::parse_folder(&entry.name).map(|(_, time)| time)))
         .collect())
 }
 

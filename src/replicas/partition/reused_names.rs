@@ -19,7 +19,8 @@ pub(super) struct ReusedNames(BTreeMap<(String, String), Millis>);
 impl ReusedNames {
     /// Applies the entries that have come or gone since the image `before`.
     pub(super) fn update(&mut self, before: &Image, image: &Image) {
-        for key in image.configs.copies_unlike(&before.configs).filter(|key| key.starts_with(UNDO))
+        for key in
+            image.configs.differing_copies(&before.configs).filter(|key| key.starts_with(UNDO))
         {
             if let Some((gone, _)) = read_entry(before, key) {
                 self.0.remove(&gone);

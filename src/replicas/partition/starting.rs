@@ -234,10 +234,10 @@ fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
     let topic_id = replica.id.topic_id;
     let mut is_taken = false;
     if replica.takes_stray.load(Ordering::Acquire)
-        && let Some(stray) = logs.stray_of(name, topic_id)
+        && let Some(stray) = logs.find_stray(name, topic_id)
         && stray.log_dir == log_dir
     {
-        if logs.is_of_another(log_dir, name, topic_id) {
+        if logs.belongs_to_other_topic(log_dir, name, topic_id) {
             undo.make_way(replica)?;
         }
         is_taken = logs.take_back(&stray, name)?;
@@ -255,7 +255,7 @@ fn check_epoch(logs: &LogManager, replica: &Replica) -> Result<(), Error> {
         && !replica.settings().is_mirrored
         && let Some(stored) = logs.stored_epoch(log_dir, name)
         && stored > replica.leader_epoch()
-        && !logs.is_of_another(log_dir, name, replica.id.topic_id)
+        && !logs.belongs_to_other_topic(log_dir, name, replica.id.topic_id)
     {
         replica.set_offline(Cause::NewerThanMetadata);
         let known = replica.leader_epoch();

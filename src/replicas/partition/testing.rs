@@ -54,7 +54,7 @@ pub(super) fn replica_with_id(topic_id: u8, partition: PartitionId) -> Arc<Repli
         id,
         [Arc::default(), Arc::default()].into(),
         settings,
-        Metrics::new().topics.of("t"),
+        Metrics::new().topics.counts("t"),
     ))
 }
 

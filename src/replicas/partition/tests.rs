@@ -287,11 +287,11 @@ fn a_stop_at_any_time_leaves_a_whole_log() {
     log.flush(end, NOW).unwrap();
     fixture.logs.note(0, &fixture.replica.name, || log.offsets());
     fixture.logs.write_checkpoints();
-    files.keep_deaths();
+    files.keep_crash_states();
     let moving = fixture.begin_move();
     let future = fixture.copied(&moving);
     fixture.take_over(&moving, log, future);
-    let deaths = files.take_deaths();
+    let deaths = files.take_crash_states();
     assert!(deaths.len() > 10, "{} changes", deaths.len());
     for (n, death) in deaths.into_iter().enumerate() {
         for left in [death.after_kill(), death.after_power_loss(n as u64)] {
@@ -309,9 +309,9 @@ fn records_deleted_during_a_move_stay_deleted_after_any_crash() {
     log.delete_records(20).unwrap();
     fixture.logs.note(0, &fixture.replica.name, || log.offsets());
     fixture.logs.write_checkpoints();
-    files.keep_deaths();
+    files.keep_crash_states();
     fixture.take_over(&moving, log, future);
-    for (n, death) in files.take_deaths().into_iter().enumerate() {
+    for (n, death) in files.take_crash_states().into_iter().enumerate() {
         for left in [death.after_kill(), death.after_power_loss(n as u64)] {
             let fixture = Fixture::new(left);
             for (dir, kind) in fixture.directories() {

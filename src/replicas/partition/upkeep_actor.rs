@@ -113,7 +113,7 @@ impl Upkeep {
                 Task::MasterKeys => {
                     // Reload the master keys in the background. Nobody waits for the result.
                     let keys = self.spec.logs.master_keys().clone();
-                    drop(spawn_blocking(move || keys.look()));
+                    drop(spawn_blocking(move || keys.reload()));
                 }
                 // The other tasks concern each log, and are left to the next round.
                 other => {

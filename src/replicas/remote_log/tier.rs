@@ -71,14 +71,15 @@ impl Tier {
     }
 
     /// The partition of `__remote_log_metadata` with the records about the partition `id`.
-    pub fn catalog_of(&self, id: &TopicIdPartition) -> PartitionId {
+    pub fn metadata_partition(&self, id: &TopicIdPartition) -> PartitionId {
         metadata_partition(id, self.partitions)
     }
 
     /// The remote segments of a partition; none while its metadata is not read to the end.
-    pub fn copies(&self, id: &TopicIdPartition) -> Option<Arc<RemoteSegments>> {
+    pub fn segments(&self, id: &TopicIdPartition) -> Option<Arc<RemoteSegments>> {
         let catalogs = self.catalogs.read();
-        let catalog = catalogs.get(&self.catalog_of(id)).filter(|catalog| catalog.is_complete())?;
+        let catalog =
+            catalogs.get(&self.metadata_partition(id)).filter(|catalog| catalog.is_complete())?;
         Some(catalog.get(id).cloned().unwrap_or_else(|| Arc::new(RemoteSegments::new("", *id))))
     }
 

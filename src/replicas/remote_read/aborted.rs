@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Piece, Remote, aside, not_ready};
+use super::{Piece, Remote, not_ready, run_blocking};
 use vltava_log::copy::aborted_in_index;
 use vltava_log::producers::marker;
 use vltava_log::txn_index::AbortedTxn;
@@ -120,7 +120,8 @@ impl Remote {
         while !fetched.are_ended || next < fetched.to {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();
-                let local = aside(move || view.aborted_transactions(next, fetched.to)).await?;
+                let local =
+                    run_blocking(move || view.aborted_transactions(next, fetched.to)).await?;
                 // Trust the local result only if no local segment was deleted during the search.
                 if next >= self.view.local_start_offset() {
                     aborted.extend(local);
@@ -194,7 +195,7 @@ impl Remote {
     async fn aborted_in(&self, piece: &Piece) -> Result<Vec<AbortedTxn>, Error> {
         let index = self.index(piece, IndexKind::Transactions).await?;
         let offsets = piece.offsets.clone();
-        aside(move || aborted_in_index(&index, offsets)).await.map_err(|error| {
+        run_blocking(move || aborted_in_index(&index, offsets)).await.map_err(|error| {
             // Evict the segment's cached data: only the cached copy may be corrupt.
             self.tier.storage.forget(&piece.key, 0..0);
             piece.damaged(error)

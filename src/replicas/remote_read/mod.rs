@@ -43,7 +43,7 @@ use vltava_log::view::PartitionView;
 use vltava_objects::archive::{self, IndexKind, SegmentKey};
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::Offset;
-use vltava_runtime::blocking::aside;
+use vltava_runtime::blocking::run_blocking;
 
 /// One partition with its remote segments.
 #[derive(Clone)]
@@ -91,7 +91,7 @@ impl Remote {
     }
 
     fn copies(&self) -> Result<Arc<RemoteSegments>, Error> {
-        self.tier.copies(&self.replica.id).ok_or_else(not_ready)
+        self.tier.segments(&self.replica.id).ok_or_else(not_ready)
     }
 
     /// Finds the remote segment with the log's record at `offset`, and returns the piece of it that

@@ -257,7 +257,7 @@ impl Readers {
         let windows = Millis::from(config.remote_log_manager_fetch_quota_window_num()) - 1;
         let seconds = Millis::from(config.remote_log_manager_fetch_quota_window_size_seconds());
         let owed_ms =
-            self.state.lock().quota.wait_ms(Fill::of_rate(rate, 0), tier.clock.monotonic());
+            self.state.lock().quota.wait_ms(Fill::from_rate(rate, 0), tier.clock.monotonic());
         owed_ms - (windows * seconds).max(0).saturating_mul(1_000)
     }
 }
@@ -316,7 +316,7 @@ impl Task {
                 let rate = tier.config.load().remote_log_manager_fetch_max_bytes_per_second();
                 self.readers.state.lock().quota.spend(
                     bytes.len() as f64,
-                    Fill::of_rate(rate, 0),
+                    Fill::from_rate(rate, 0),
                     now,
                 );
             }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Piece, Remote, aside, store_error};
+use super::{Piece, Remote, run_blocking, store_error};
 use vltava_log::copy::{check_batches, entry_before};
 use vltava_log::txn_index::AbortedTxn;
 use vltava_objects::archive::IndexKind;
@@ -107,7 +107,7 @@ impl Remote {
             // The search has reached the local log.
             if !self.replica.is_diskless() {
                 let view = self.view.clone();
-                return aside(move || {
+                return run_blocking(move || {
                     Ok(view.read(from, max_bytes, true, up_to)?.to_vec()?.into())
                 })
                 .await;
@@ -193,7 +193,7 @@ impl Remote {
             // A slice would keep a whole chunk of the cache in memory, which no limit counts.
             Ok(Bytes::copy_from_slice(&intact[..len]))
         };
-        if is_small { check() } else { aside(check).await }
+        if is_small { check() } else { run_blocking(check).await }
     }
 
     /// Begins to download the remote segment with `offset`, unless this node has that record.

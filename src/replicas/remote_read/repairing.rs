@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::readers::Readers;
-use super::{Remote, aside};
+use super::{Remote, run_blocking};
 use vltava_log::Log;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset, TopicIdPartition};
@@ -102,7 +102,7 @@ impl Remote {
         loop {
             let needed;
             (repairing, needed) =
-                aside(move || repairing.advance(&records).map(|needed| (repairing, needed)))
+                run_blocking(move || repairing.advance(&records).map(|needed| (repairing, needed)))
                     .await?;
             let Some(from) = needed else { break };
             let has_made_no_progress = last_asked == Some(from);

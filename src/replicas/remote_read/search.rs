@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Piece, Remote, aside, not_ready};
+use super::{Piece, Remote, not_ready, run_blocking};
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use vltava_log::copy::{first_since_in, offset_before_time};
@@ -91,7 +91,8 @@ impl Remote {
         *next = first.max(*next);
         // The time index only tells where to begin. An entry beyond the segment is ignored.
         let index = self.index(&piece, IndexKind::Time).await?;
-        let relative_offset = aside(move || Ok(offset_before_time(&index, timestamp))).await?;
+        let relative_offset =
+            run_blocking(move || Ok(offset_before_time(&index, timestamp))).await?;
         let indexed = piece.offsets.start + Offset::from(relative_offset);
         let mut from = if indexed < piece.offsets.end { indexed.max(*next) } else { *next };
 
@@ -99,7 +100,7 @@ impl Remote {
             let batches = self.batches_in(&piece, (from, piece.until), STEP_BYTES).await?;
             let Some(last) = split(&batches).flatten().last() else { break };
             let next_offset = last.header().next_offset();
-            let record = aside(move || first_since_in(&batches, timestamp, from)).await?;
+            let record = run_blocking(move || first_since_in(&batches, timestamp, from)).await?;
             if record.is_some() {
                 return Ok(record);
             }

@@ -93,7 +93,7 @@ pub(super) struct Fetcher {
 impl Fetcher {
     /// A fetcher that has not begun.
     pub(crate) fn new(spec: FetcherSpec, watch: DeathWatch) -> Self {
-        let counts = spec.metrics.replication.of(spec.id.0, spec.id.1);
+        let counts = spec.metrics.replication.fetcher(spec.id.0, spec.id.1);
         Self { spec, counts, _watch: watch }
     }
 }
@@ -405,7 +405,7 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     let throttled = &settings.config.follower_replication_throttled_replicas;
     let config = spec.config.load();
     // The topic's throttled replicas and the healer's list of moves are almost always empty.
-    let is_throttled = quota::names(throttled, replica.name.partition, config.node_id());
+    let is_throttled = quota::is_throttled(throttled, replica.name.partition, config.node_id());
     let throttled_rate = is_throttled.then(|| config.follower_replication_throttled_rate());
     let moves = config.healer_journal();
     let is_healer_move = healer_journal::moves_to(moves, &replica.name, config.node_id());

@@ -14,18 +14,18 @@ pub struct ReplicationQuota(Mutex<Bucket>);
 impl ReplicationQuota {
     /// Counts `bytes` of a throttled replica, and returns how long it must pause. `rate` is in bytes per second.
     pub fn spend(&self, bytes: usize, rate: i64, now: Millis) -> Millis {
-        self.0.lock().spend(bytes as f64, Fill::of_rate(rate, 0), now);
+        self.0.lock().spend(bytes as f64, Fill::from_rate(rate, 0), now);
         self.wait_ms(rate, now)
     }
 
     /// How long throttled replicas must pause for earlier bytes.
     pub fn wait_ms(&self, rate: i64, now: Millis) -> Millis {
-        self.0.lock().wait_ms(Fill::of_rate(rate, 0), now)
+        self.0.lock().wait_ms(Fill::from_rate(rate, 0), now)
     }
 }
 
 /// Whether a topic's list names the replica of `partition` on `broker`: `*`, or `0:101,1:102`.
-pub fn names(throttled: &[String], partition: PartitionId, broker: NodeId) -> bool {
+pub fn is_throttled(throttled: &[String], partition: PartitionId, broker: NodeId) -> bool {
     throttled.iter().any(|entry| {
         if entry == "*" {
             return true;
@@ -42,8 +42,12 @@ mod tests {
     #[test]
     fn a_list_names_replicas_or_all() {
         let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-        assert!(names(&list("0:1,1:2"), 1, 2) && !names(&list("0:1,1:2"), 1, 1));
-        assert!(names(&list("*"), 5, 5) && !names(&[], 5, 5) && !names(&list("x"), 5, 5));
+        assert!(is_throttled(&list("0:1,1:2"), 1, 2) && !is_throttled(&list("0:1,1:2"), 1, 1));
+        assert!(
+            is_throttled(&list("*"), 5, 5)
+                && !is_throttled(&[], 5, 5)
+                && !is_throttled(&list("x"), 5, 5)
+        );
     }
 
     #[test]

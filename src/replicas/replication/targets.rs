@@ -86,12 +86,12 @@ impl Plan {
         }
 
         // A changed topic is removed as it was, and added as it is.
-        for topic in before.topics.unlike(&image.topics) {
+        for topic in before.topics.differing_from(&image.topics) {
             if image.topics.by_id(topic.id).is_none_or(|new| !Arc::ptr_eq(new, topic)) {
                 self.remove(topic);
             }
         }
-        for topic in image.topics.unlike(&before.topics) {
+        for topic in image.topics.differing_from(&before.topics) {
             if before.topics.by_id(topic.id).is_none_or(|old| !Arc::ptr_eq(old, topic)) {
                 self.add(topic);
             }

@@ -237,7 +237,7 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
 async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
     let Target { log_start, wanted, epoch_before, epoch_end } = target;
     let segments =
-        tier.copies(id).ok_or_else(|| not_yet("the remote log metadata is not loaded yet"))?;
+        tier.segments(id).ok_or_else(|| not_yet("the remote log metadata is not loaded yet"))?;
     let segment = segments.for_follower(wanted, epoch_before, epoch_end).ok_or_else(|| {
         not_yet(&format!(
             "no remote segment has the offset {} of epoch {epoch_before}",

@@ -293,7 +293,7 @@ impl std::fmt::Display for AuditLine<'_> {
 }
 
 /// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.
-pub fn host_of(address: IpAddr) -> String {
+pub fn java_host_address(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => {
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn addresses_are_formatted_as_in_java() {
-        let host = |text: &str| host_of(text.parse().expect("an address"));
+        let host = |text: &str| java_host_address(text.parse().expect("an address"));
         assert_eq!(host("127.0.0.1"), "127.0.0.1");
         assert_eq!(host("::ffff:10.0.0.1"), "10.0.0.1");
         assert_eq!(host("::1"), "0:0:0:0:0:0:0:1");

@@ -283,7 +283,7 @@ impl Call {
         RequestContext {
             version: self.version,
             principal: self.session.principal().clone(),
-            is_of_client: true,
+            is_from_client: true,
             deadline,
             mutations: None,
             misdirected: self.session.misdirected.clone(),
@@ -401,7 +401,7 @@ pub struct Context {
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
     /// The latest results of the node's periodic health checks.
-    pub outlook: super::outlook::Board,
+    pub health_checks: super::outlook::HealthCheckResults,
     /// The group coordinator's shards.
     pub groups: Shards<GroupMachine>,
     /// The transaction coordinator's shards.

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::context::Context;
-use vltava_broker::in_sync_actor::{request, result_of};
+use vltava_broker::in_sync_actor::{partition_result, request};
 use vltava_protocol::types::{PartitionId, TopicIdPartition};
 use vltava_replicas::partition::machine::Proposal;
 
@@ -56,7 +56,7 @@ impl Context {
         let request = request(self.node_id, broker_epoch(self.node_id), proposals);
 
         match tokio::time::timeout(ANSWER_MAX, self.controller.send(request)).await {
-            Ok(Ok(response)) => response.error_code == 0 && result_of(id, &response).is_ok(),
+            Ok(Ok(response)) => response.error_code == 0 && partition_result(id, &response).is_ok(),
             _ => false,
         }
     }

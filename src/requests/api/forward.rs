@@ -127,7 +127,7 @@ where
     let origin = origin(call, &principal, context.version);
     let context = RequestContext {
         principal: call.session.principal().clone(),
-        is_of_client: true,
+        is_from_client: true,
         ..context
     };
     let local =

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::answer::{Answer, Pending};
 use super::throttle::Meter;
-use vltava_metrics::{ApiSlot, Metrics, Took};
+use vltava_metrics::{ApiSlot, Metrics, RequestTimings};
 
 /// The time of events that happen together: read once, when it is first needed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -124,7 +124,7 @@ impl Measured {
         };
 
         let since_began = |instant: Instant| micros(instant.saturating_duration_since(self.began));
-        let took = Took {
+        let took = RequestTimings {
             queued_us: self.queued_us,
             handled_us: since_began(moment.now()),
             waited_from_us: self.waited_from.map(since_began),

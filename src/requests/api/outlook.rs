@@ -16,14 +16,14 @@ const FRESH_MAX: Duration = Duration::from_secs(1);
 
 /// The findings of each health check, by the check's name.
 #[derive(Default)]
-pub struct Board {
+pub struct HealthCheckResults {
     /// The number of requests for fresh findings so far.
     refreshes: watch::Sender<u64>,
     /// For each check, the last value of `refreshes` that it has answered, and its findings.
     findings: watch::Sender<BTreeMap<&'static str, (u64, Vec<Problem>)>>,
 }
 
-impl Board {
+impl HealthCheckResults {
     /// The findings of all checks.
     pub fn problems(&self) -> Vec<Problem> {
         self.findings.borrow().values().flat_map(|(_, problems)| problems).cloned().collect()
@@ -44,7 +44,7 @@ impl Board {
     ///
     /// `check` also returns the pause until its next run. A request for fresh findings ends the
     /// pause early, unless the findings are younger than `stale_after`.
-    pub async fn keep(
+    pub async fn run_repeatedly(
         &self,
         name: &'static str,
         stale_after: Duration,

@@ -34,7 +34,7 @@ pub async fn check_free_space(context: &Context) {
     let working = logs.dirs().iter().enumerate().filter(|(_, dir)| !dir.is_offline());
     let checks = working.map(|(index, dir)| {
         let logs = logs.clone();
-        let check = dir.device().run(move || logs.dirs()[index].room().look_whether_full());
+        let check = dir.device().run(move || logs.dirs()[index].room().check_whether_full());
         tokio::time::timeout(FREE_SPACE_TIMEOUT, check)
     });
     together(checks).await;
@@ -52,8 +52,8 @@ pub(super) async fn health_check_findings(call: &Call, tags: &UnknownTags) -> Ve
         return Vec::new();
     }
 
-    call.context.outlook.refresh().await;
-    let mut problems = call.context.outlook.problems();
+    call.context.health_checks.refresh().await;
+    let mut problems = call.context.health_checks.problems();
     for problem in &mut problems {
         if let Some(group) = &problem.group
             && !call.may(&permissions::LIST_GROUPS, group).await
@@ -65,9 +65,12 @@ pub(super) async fn health_check_findings(call: &Call, tags: &UnknownTags) -> Ve
 }
 
 /// The problems that a controller sees in its quorum.
-pub fn of_quorum(context: &Context) -> impl Iterator<Item = Problem> {
-    let stranger = context.quorum.stranger().map(|text| Code::OtherHistory.problem(text));
-    stranger.into_iter().chain(context.quorum.rivals().map(|text| Code::SecondQuorum.problem(text)))
+pub fn quorum_problems(context: &Context) -> impl Iterator<Item = Problem> {
+    let stranger =
+        context.quorum.foreign_node_problem().map(|text| Code::OtherHistory.problem(text));
+    stranger
+        .into_iter()
+        .chain(context.quorum.rival_quorum_problem().map(|text| Code::SecondQuorum.problem(text)))
 }
 
 /// The problems that DescribeLogDirs has no field for: all but the failed or full directories of
@@ -98,7 +101,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
             .problem(format!(
                 "readers of masked fields wait in {place} (docs/secure/masked-fields.md): {why}"
             ))
-            .of_topic(&partition.topic, "readers of masked fields wait for a schema");
+            .with_topic(&partition.topic, "readers of masked fields wait for a schema");
         problems.push(problem);
     }
 
@@ -135,7 +138,7 @@ fn losses(context: &Context) -> Vec<Problem> {
                 "the replicas of {} differ (docs/recovery.md): {}",
                 finding.name, finding.difference
             ))
-            .of_topic(&finding.name.topic, "replicas differ")
+            .with_topic(&finding.name.topic, "replicas differ")
     }));
     if findings.len() > NAMED_MAX {
         let more = findings.len() - NAMED_MAX;
@@ -163,7 +166,7 @@ fn unreadable_problem(context: &Context) -> Option<Problem> {
 fn notices(context: &Context) -> Vec<Problem> {
     let mut safeguards = context.notices.lock().clone();
     safeguards.extend(support::warnings(&context.image(), &context.config.load()));
-    safeguards.extend(of_switches(&context.image()));
+    safeguards.extend(switch_notice(&context.image()));
     let mut problems =
         Vec::from_iter(safeguards.into_iter().map(|text| Code::Safeguard.problem(text)));
     problems.extend(set_aside_problem(context, Kind::Stray, "stray logs are set aside"));
@@ -203,7 +206,7 @@ fn notices(context: &Context) -> Vec<Problem> {
 }
 
 /// Explains why the cluster refuses writes, if a switch to another cluster is the reason.
-pub fn of_switches(image: &Image) -> Option<String> {
+pub fn switch_notice(image: &Image) -> Option<String> {
     if let Some((peer, switch)) = switches::under_way(image) {
         let what = switch.stage.words();
         return Some(format!(

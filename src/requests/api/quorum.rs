@@ -77,7 +77,7 @@ pub(super) async fn change_voters<R: Request>(
                     VoterChange::Remove(key) => ("removed", key.id),
                 };
                 call.record_change(
-                    Kind::Cluster.event(format!("{verb} the voter {id}")).of_node(id),
+                    Kind::Cluster.event(format!("{verb} the voter {id}")).with_node(id),
                 );
                 Ok(answer(0, None))
             }

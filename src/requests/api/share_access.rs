@@ -40,7 +40,7 @@ pub(super) async fn member(
 pub(super) fn settings(call: &Call, member: &Member) -> ShareSettings {
     let config = call.context.config.load();
     let image = call.context.image.load();
-    ShareSettings::of(&config).of_group(&image, &member.group)
+    ShareSettings::from_config(&config).with_group_overrides(&image, &member.group)
 }
 
 /// A caller's rights to a topic.

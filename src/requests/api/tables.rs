@@ -223,7 +223,7 @@ fn problem(code: Code, topic: &str, text: &str) -> Problem {
     // The summary must not name the topic, and the details may have paths with its name.
     let state = text.split(": ").next().unwrap_or_default();
     code.problem(format!("the table of {topic} (docs/lake/tables.md) {text}"))
-        .of_topic(topic, format!("a table {state}"))
+        .with_topic(topic, format!("a table {state}"))
 }
 
 /// Turns the report of the `writer` of the table of `topic` into problems for the operator: the

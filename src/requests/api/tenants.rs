@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::context::{Call, Context};
 use super::permissions;
-use vltava_client::internal_topic::each_record;
+use vltava_client::internal_topic::for_each_record;
 use vltava_metadata::{Image, tenants};
 use vltava_protocol::tenants::{DISK, Tenant};
 use vltava_protocol::types::{NodeId, host_port};
@@ -74,10 +74,11 @@ impl Tenants {
 fn has_only_tombstones(batches: &[u8]) -> bool {
     // A producer may give its batch any offset.
     let mut from = i64::MIN;
-    let first_value = each_record(batches, &mut from, UNPACKED_MAX, |record| match record.value {
-        Some(_) => ControlFlow::Break(()),
-        None => ControlFlow::Continue(()),
-    });
+    let first_value =
+        for_each_record(batches, &mut from, UNPACKED_MAX, |record| match record.value {
+            Some(_) => ControlFlow::Break(()),
+            None => ControlFlow::Continue(()),
+        });
     matches!(first_value, Ok(None))
 }
 
@@ -97,7 +98,7 @@ pub(super) async fn visible(call: &Call) -> Vec<Tenant> {
 }
 
 /// Measures the tenants, and decides which partitions refuse records.
-pub async fn look(context: &Arc<Context>) {
+pub async fn enforce_limits(context: &Arc<Context>) {
     let image = context.image();
     let limits = tenants::limits(&image);
     if limits.is_empty() && context.tenants.local.lock().is_empty() {

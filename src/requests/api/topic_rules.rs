@@ -33,7 +33,7 @@ const PROBE_TIMEOUT_MS: i32 = 5_000;
 async fn state_for_local_checks(context: &Context) -> Option<(Arc<Image>, Arc<Config>)> {
     let image = context.image();
     let config = current_config(context, &image);
-    TopicRules::of(&config)?;
+    TopicRules::from_config(&config)?;
     if context.controller.runs_vltava().await {
         return None;
     }
@@ -210,6 +210,6 @@ pub(super) async fn refuse_settings<R>(
 pub(super) async fn may_sync_mirror(call: &Call, names: &[&str]) -> bool {
     let image = call.context.image();
     let is_mirror_with_rules = names.iter().any(|name| mirrors::is_mirrored(&image, name))
-        && TopicRules::of(&current_config(&call.context, &image)).is_some();
+        && TopicRules::from_config(&current_config(&call.context, &image)).is_some();
     is_mirror_with_rules && call.may_cluster(&permissions::INCREMENT_CONFIGS).await
 }

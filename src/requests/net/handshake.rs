@@ -88,7 +88,7 @@ pub(super) async fn greet(
 
         metrics.handshake(&spec.name);
         let chain = stream.peer_certificates();
-        principal = Principal::of(&tls.principal(chain)?).in_groups(tls.groups(chain)?);
+        principal = Principal::parse(&tls.principal(chain)?).in_groups(tls.groups(chain)?);
     }
 
     if security.logins.is_some() {

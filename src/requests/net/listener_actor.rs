@@ -364,7 +364,7 @@ async fn serve(
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
     let context = spec.context.clone();
-    let revoked = PeerChain::of(stream.peer_certificates())
+    let revoked = PeerChain::new(stream.peer_certificates())
         .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
     let has_directory = spec.security.load().directory.is_some();
     let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
@@ -389,7 +389,7 @@ fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication
         listener: spec.name.clone(),
         kind: spec.kind,
         peer,
-        host: authorize::host_of(peer.ip()),
+        host: authorize::java_host_address(peer.ip()),
         authentication,
         software: OnceLock::new(),
         software_mark: OnceLock::new(),

@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn all_pieces_of_the_series_are_sent() {
         let spec = spec();
-        spec.metrics.topics.of("t").records_in(5, 1);
+        spec.metrics.topics.counts("t").records_in(5, 1);
         spec.metrics.on_scrape(|| {
             let mut rows = Table::new(&[("row", "Rows.")]);
             (0..10_000).for_each(|row| rows.add(&[("number", &row)], [Some(1.0)]));

@@ -10,7 +10,7 @@ mod points;
 #[cfg(any(debug_assertions, feature = "faults"))]
 use std::cell::Cell;
 
-pub use points::{Held, hold, pass, plant};
+pub use points::{HoldGuard, hold, pass, plant};
 
 /// Every deliberate bug that tests can enable. Those that begin with `mirror-` or `switch-` need two clusters,
 /// those with `disaster-` a run with a disaster, those with `table-` one with tables, and those with `group-` one

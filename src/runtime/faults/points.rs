@@ -20,7 +20,7 @@ pub fn plant(point: &'static str, name: impl Into<String>, times: usize) {
 }
 
 /// Blocks an actor at a point until this is dropped.
-pub struct Held {
+pub struct HoldGuard {
     point: &'static str,
     name: &'static str,
 }
@@ -30,12 +30,12 @@ static HELD: Mutex<Vec<(&str, &str, bool)>> = Mutex::new(Vec::new());
 static RELEASED: Condvar = Condvar::new();
 
 /// Blocks the whole thread of `name` when it reaches `point`. Meant for work on background threads.
-pub fn hold(point: &'static str, name: &'static str) -> Held {
+pub fn hold(point: &'static str, name: &'static str) -> HoldGuard {
     HELD.lock().push((point, name, false));
-    Held { point, name }
+    HoldGuard { point, name }
 }
 
-impl Held {
+impl HoldGuard {
     /// Waits until the held actor has reached its hold point.
     pub async fn reached(&self) {
         while !HELD.lock().contains(&(self.point, self.name, true)) {
@@ -44,7 +44,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for HoldGuard {
     fn drop(&mut self) {
         HELD.lock().retain(|(point, name, _)| (*point, *name) != (self.point, self.name));
         RELEASED.notify_all();

@@ -149,11 +149,11 @@ impl Supervisor {
     pub fn under(mut self, watch: DeathWatch) -> Self {
         let status = watch.status.clone();
         self.watch = Some(watch);
-        self.noted_in(status)
+        self.with_status_tree(status)
     }
 
     /// Records the state of its children in an existing status tree.
-    pub fn noted_in(mut self, status: StatusTree) -> Self {
+    pub fn with_status_tree(mut self, status: StatusTree) -> Self {
         status.supervises();
         self.status = status;
         self

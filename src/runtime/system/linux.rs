@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::{Advice, FileSystem, Loan, System, Usage, pipes};
+use super::{Advice, FileSystem, PinnedPages, System, Usage, pipes};
 use vltava_protocol::clock::Clock;
 
 pub(super) struct Linux;
@@ -33,7 +33,7 @@ impl System for Linux {
         pipes::can_lend(file).unwrap_or(false)
     }
 
-    fn loan<'a>(&self, file: &'a File, position: u64) -> Option<Box<dyn Loan + 'a>> {
+    fn loan<'a>(&self, file: &'a File, position: u64) -> Option<Box<dyn PinnedPages + 'a>> {
         pipes::loan(file, position)
     }
 

@@ -67,7 +67,7 @@ pub struct Usage {
 }
 
 /// Pages of the page cache that are read for a check, and then given to a socket without a second copy.
-pub trait Loan {
+pub trait PinnedPages {
     /// Holds the pages of the next bytes before they are read, as far as they are cached and there is room.
     fn hold(&mut self, position: u64, len: usize);
 
@@ -92,7 +92,7 @@ pub trait System: Sync {
 
     /// Begins to hold cached pages from `position` on for a socket. Returns `None` if too many are
     /// held.
-    fn loan<'a>(&self, _file: &'a File, _position: u64) -> Option<Box<dyn Loan + 'a>> {
+    fn loan<'a>(&self, _file: &'a File, _position: u64) -> Option<Box<dyn PinnedPages + 'a>> {
         None
     }
 

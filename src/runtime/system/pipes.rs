@@ -19,7 +19,7 @@ use rustix::fs::{AtFlags, FsWord, StatxFlags, fstatfs, statx};
 use rustix::net::SendFlags;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 
-use super::Loan;
+use super::PinnedPages;
 
 /// The most that Linux allows by default.
 const PIPE_BYTES: usize = 1 << 20;
@@ -73,7 +73,7 @@ struct Piped<'a> {
 }
 
 /// Takes a free pipe to hold the pages from `position` on. Returns `None` if all are in use.
-pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn Loan + '_>> {
+pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn PinnedPages + '_>> {
     let mut shared = SHARED.iter().find_map(Mutex::try_lock)?;
     if shared.is_none() {
         *shared = Some((Pipe::new().ok()?, File::options().write(true).open("/dev/null").ok()?));
@@ -82,7 +82,7 @@ pub(super) fn loan(file: &File, position: u64) -> Option<Box<dyn Loan + '_>> {
     Some(Box::new(Piped { file, shared, end: position, held: 0, cuts }))
 }
 
-impl Loan for Piped<'_> {
+impl PinnedPages for Piped<'_> {
     fn hold(&mut self, position: u64, len: usize) {
         if let Some((pipe, _)) = &*self.shared
             && position == self.end

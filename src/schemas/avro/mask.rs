@@ -259,7 +259,11 @@ impl Compiler<'_> {
             Kind::Record(record) => {
                 let mut members = Vec::new();
                 for (index, field) in record.fields.iter().enumerate() {
-                    members.push(self.member((id, index), field.id, approval.of(&field.name))?);
+                    members.push(self.member(
+                        (id, index),
+                        field.id,
+                        approval.for_field(&field.name),
+                    )?);
                 }
                 Step::Record(members.into())
             }

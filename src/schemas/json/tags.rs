@@ -534,8 +534,11 @@ impl<'a> Compiler<'a> {
             let starts = graph.property_schemas(set, name, self.work)?;
             let is_required = required.contains(name);
             let is_named = is_required || self.has_own(&starts);
-            let state_id =
-                if is_named { Some(self.state_index(starts, approval.of(name))?) } else { None };
+            let state_id = if is_named {
+                Some(self.state_index(starts, approval.for_field(name))?)
+            } else {
+                None
+            };
             let name = name.as_bytes().into();
             state.properties.push(Property { name, state: state_id, is_required });
         }

@@ -15,7 +15,7 @@ pub enum Approval {
 
 impl Approval {
     /// The approval of the field `name` of the data at this place.
-    pub fn of(&self, name: &str) -> Self {
+    pub fn for_field(&self, name: &str) -> Self {
         let Self::Paths(paths) = self else { return Self::All };
         let remainders = paths.iter().filter_map(|path| match path.strip_prefix(name)? {
             "" if !name.is_empty() => Some(""),

@@ -324,8 +324,11 @@ fn action(
         matches!(name, "Timestamp" | "Duration")
             || (name.ends_with("Value") && !matches!(name, "Value" | "ListValue"))
     });
-    let field_approval =
-        if is_plain || slot.column.is_none() { approval.clone() } else { approval.of(slot.name) };
+    let field_approval = if is_plain || slot.column.is_none() {
+        approval.clone()
+    } else {
+        approval.for_field(slot.name)
+    };
     // Hide a field that the list does not approve. An `Any` may hold any message, so it needs the
     // approval of everything within it.
     if field_approval.is_empty()

@@ -129,7 +129,7 @@ mod tests {
                     Batch {
                         first,
                         last,
-                        state: *random.one(&[0, 2, 4]),
+                        state: *random.choose(&[0, 2, 4]),
                         count: random.below(3) as i16,
                     }
                 };

@@ -24,7 +24,7 @@ pub struct ShareStateSettings {
 
 impl ShareStateSettings {
     /// The settings in a node's configuration.
-    pub fn of(config: &Config) -> Self {
+    pub fn from_config(config: &Config) -> Self {
         let timeout_ms = u64::try_from(config.share_coordinator_write_timeout_ms()).unwrap_or(0);
         let cold_ms = config.share_coordinator_cold_partition_snapshot_interval_ms();
         let prune_ms = config.share_coordinator_state_topic_prune_interval_ms();

@@ -10,7 +10,7 @@
 //! neighbours in the same state. A record is *archived* if it is never to be delivered.
 
 use super::machine::{Machine, lock};
-use super::request::{AcquireOrder, FetchedBatch};
+use super::request::{AcquireLimits, FetchedBatch};
 use super::rule::{Rule, Verdict};
 use super::runs::{Lock, Run, Span, State};
 use super::settings::DeliverySettings;
@@ -55,7 +55,7 @@ impl Machine {
         &mut self,
         member: &str,
         fetched: &[FetchedBatch],
-        order: &AcquireOrder,
+        order: &AcquireLimits,
         rule: &dyn Rule,
         now: Millis,
         settings: &DeliverySettings,
@@ -67,7 +67,7 @@ impl Machine {
         self.skip_missing(order.from, head.base);
 
         // First the records that are in flight already.
-        let order = &AcquireOrder { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
+        let order = &AcquireLimits { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
         let mut acquisition = Acquisition::new(member, order, rule, now, settings);
         let in_flight = Span::new(first, last.min(self.next - 1));
         self.take_available(in_flight, &mut acquisition);
@@ -91,7 +91,7 @@ impl Machine {
     /// is the last fetched offset. `None` if no record may be acquired.
     fn room(
         &self,
-        order: &AcquireOrder,
+        order: &AcquireLimits,
         last: Offset,
         settings: &DeliverySettings,
     ) -> Option<(i64, Offset)> {
@@ -128,7 +128,7 @@ impl Machine {
         fetched: &[FetchedBatch],
         within: Span,
         left: i64,
-        order: &AcquireOrder,
+        order: &AcquireLimits,
     ) -> Span {
         if self.runs.is_empty() && within.first > self.next {
             // Nothing is in flight, so the start can simply move past the gap in the log.
@@ -231,7 +231,7 @@ fn throttle_threshold(settings: &DeliverySettings) -> i16 {
 impl<'a> Acquisition<'a> {
     pub(super) fn new(
         member: &str,
-        order: &AcquireOrder,
+        order: &AcquireLimits,
         rule: &'a dyn Rule,
         now: Millis,
         settings: &'a DeliverySettings,

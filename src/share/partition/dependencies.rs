@@ -27,12 +27,12 @@ pub struct DeadLetters {
     /// The partition of the records, by the id of its topic.
     pub id: TopicIdPartition,
     /// The records, in the order of their offsets.
-    pub given_up: Vec<GivenUp>,
+    pub given_up: Vec<DeadLetterRange>,
 }
 
 /// Consecutive records that go to the dead-letter queue for the same reason.
 #[derive(Clone, Copy, Debug)]
-pub struct GivenUp {
+pub struct DeadLetterRange {
     /// The offset of the first record.
     pub first: Offset,
     /// The offset of the last record.
@@ -47,7 +47,7 @@ impl DeadLetters {
     pub(super) fn new(partition: &SharePartition, letters: &[DeadLetter]) -> Self {
         let mut given_up: Vec<_> = letters
             .iter()
-            .map(|letter| GivenUp {
+            .map(|letter| DeadLetterRange {
                 first: letter.records.first,
                 last: letter.records.last,
                 deliveries: letter.deliveries,
@@ -67,9 +67,11 @@ impl DeadLetters {
     }
 
     /// The first range of dead letters at or after `from`.
-    pub(crate) fn next(&self, from: Offset) -> Option<GivenUp> {
+    pub(crate) fn next(&self, from: Offset) -> Option<DeadLetterRange> {
         let index = self.given_up.partition_point(|range| range.last < from);
-        self.given_up.get(index).map(|range| GivenUp { first: range.first.max(from), ..*range })
+        self.given_up
+            .get(index)
+            .map(|range| DeadLetterRange { first: range.first.max(from), ..*range })
     }
 }
 

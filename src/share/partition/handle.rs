@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::dependencies::Dependencies;
 use super::line::WaitingRequests;
 use super::machine::{DeadLetter, Machine};
-pub use super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+pub use super::request::{AcknowledgementBatch, AcquireLimits, FetchedBatch};
 use super::rule::Committed;
 use super::runs::Span;
 use super::selection::{BatchFacts, Facts, Selection};
@@ -153,7 +153,7 @@ impl SharePartition {
     }
 
     /// The first offset from which no record was ever acquired.
-    pub fn untouched(&self) -> Offset {
+    pub fn first_untouched_offset(&self) -> Offset {
         self.state.lock().machine.next
     }
 
@@ -163,7 +163,7 @@ impl SharePartition {
         self: &Arc<Self>,
         member: &str,
         fetched: &[FetchedBatch],
-        order: &AcquireOrder,
+        order: &AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let (mut state, now, settings) = self.lock_state();
         if self.is_over() {
@@ -197,7 +197,7 @@ impl SharePartition {
     }
 
     /// For each batch, whether its records must be inspected before [`SharePartition::select`].
-    pub fn unknown(&self, fetched: &[FetchedBatch]) -> Vec<bool> {
+    pub fn needs_inspection(&self, fetched: &[FetchedBatch]) -> Vec<bool> {
         let state = self.state.lock();
         fetched.iter().map(|batch| !batch.is_aborted && !state.facts.have(batch.base)).collect()
     }
@@ -212,7 +212,7 @@ impl SharePartition {
         member: &str,
         fetched: &[FetchedBatch],
         facts: Vec<BatchFacts>,
-        order: &AcquireOrder,
+        order: &AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let (mut state, now, settings) = self.lock_state();
         if self.is_over() {
@@ -270,7 +270,7 @@ impl SharePartition {
     }
 
     /// Wakes the next caller of [`SharePartition::wait`] if there are more records.
-    pub fn pass_on(self: &Arc<Self>, watch: Watch) {
+    pub fn wake_next_waiter(self: &Arc<Self>, watch: Watch) {
         if !self.line.is_empty()
             && let Some(next) = self.next_fetch_offset()
             && self.view.offset(watch) > next

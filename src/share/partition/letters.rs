@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::dependencies::{DeadLetters, GivenUp};
+use super::dependencies::{DeadLetterRange, DeadLetters};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 
@@ -33,7 +33,7 @@ impl Original {
 
 impl DeadLetters {
     /// The headers of the dead letter for the first of `records`, in Kafka's order.
-    fn headers(&self, records: &GivenUp) -> [(&'static str, String); 6] {
+    fn headers(&self, records: &DeadLetterRange) -> [(&'static str, String); 6] {
         [
             ("__dlq.errors.topic", self.name.topic.clone()),
             ("__dlq.errors.partition", self.name.partition.to_string()),
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn a_dead_letter_names_its_records_origin_and_the_reason() {
         let why = "Offset rejected by client.";
-        let some = |first, last, deliveries| GivenUp { first, last, deliveries, why };
+        let some = |first, last, deliveries| DeadLetterRange { first, last, deliveries, why };
         let letters = DeadLetters {
             group: "packers".into(),
             name: TopicPartition::new("orders", 3),

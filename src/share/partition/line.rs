@@ -1,10 +1,10 @@
 //! The requests that wait for records of a share partition.
 //!
 //! Thousands of requests may wait, but a record goes to only one. So an event wakes only the longest waiter, which
-//! wakes the next if it leaves records behind ([`SharePartition::pass_on`]). If a request is dropped after it was
+//! wakes the next if it leaves records behind ([`SharePartition::wake_next_waiter`]). If a request is dropped after it was
 //! woken, the next one is woken in its place.
 //!
-//! [`SharePartition::pass_on`]: super::handle::SharePartition::pass_on
+//! [`SharePartition::wake_next_waiter`]: super::handle::SharePartition::pass_on
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -224,7 +224,8 @@ async fn initial_start_offset(
     replica: &Arc<Replica>,
     leader_epoch: LeaderEpoch,
 ) -> Result<Offset, ErrorCode> {
-    let settings = ShareSettings::of(&node.config.load()).of_group(&node.image.load(), group);
+    let settings = ShareSettings::from_config(&node.config.load())
+        .with_group_overrides(&node.image.load(), group);
     let view = replica.view().await?;
     let since = match settings.auto_offset_reset {
         OffsetReset::Earliest => return Ok(view.log_start_offset()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
-pub use super::dependencies::{DeadLetters, Dependencies, GivenUp, WriteLetters};
+pub use super::dependencies::{DeadLetterRange, DeadLetters, Dependencies, WriteLetters};
 use super::handle::SharePartition;
 pub use super::letters::Original;
 use super::opening;

@@ -16,7 +16,7 @@ pub struct FetchedBatch {
 
 /// The start offset and the limits of one acquisition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AcquireOrder {
+pub struct AcquireLimits {
     /// The offset at which the batches were read.
     pub from: Offset,
     /// The most records. Whole batches may exceed it, unless `is_strict` is set.

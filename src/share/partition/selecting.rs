@@ -5,7 +5,7 @@
 use super::acquiring::Acquisition;
 use super::choice::Choice;
 use super::machine::Machine;
-use super::request::{AcquireOrder, FetchedBatch};
+use super::request::{AcquireLimits, FetchedBatch};
 use super::rule::pause_end;
 use super::runs::{Span, State};
 use super::selection::Facts;
@@ -23,7 +23,7 @@ impl Machine {
         &mut self,
         member: &str,
         fetched: &[FetchedBatch],
-        order: &AcquireOrder,
+        order: &AcquireLimits,
         facts: &Facts,
         now: Millis,
         settings: &DeliverySettings,

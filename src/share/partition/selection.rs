@@ -80,7 +80,7 @@ impl Selection {
     /// Extracts the due time, key hash, priority and filter result of each record of a batch.
     ///
     /// Errors: the batch cannot be unpacked.
-    pub fn look_at(&self, batch: &Batch<'_>, clock: &Clock) -> Result<BatchFacts, RecordsError> {
+    pub fn inspect(&self, batch: &Batch<'_>, clock: &Clock) -> Result<BatchFacts, RecordsError> {
         let header = *batch.header();
         // Timestamps use the wall clock, and delays the monotonic clock.
         let shift = clock.monotonic() - clock.now();

@@ -115,7 +115,7 @@ impl LiveSettings {
             return cached.settings;
         }
 
-        let group = ShareSettings::of(&config).of_group(&image, group);
+        let group = ShareSettings::from_config(&config).with_group_overrides(&image, group);
         let mut settings = DeliverySettings::new(&group, has_dead_letters);
         if let Some(overrides) = overrides {
             settings = settings.with_retry_backoff(overrides);

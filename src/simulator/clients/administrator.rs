@@ -129,7 +129,7 @@ async fn remove_voter(client: &mut Client) -> Result<(), ClientError> {
         return Ok(());
     }
 
-    let voter = client.random.one(&voters);
+    let voter = client.random.choose(&voters);
     let request = RemoveRaftVoterRequest {
         cluster_id: None,
         voter_id: voter.replica_id,

@@ -18,8 +18,8 @@ pub(super) async fn run(mut client: Client) {
     while !client.is_over() {
         client.pause_up_to(PAUSE_MS).await;
         let node = 1 + client.random.below(NODES as usize) as NodeId;
-        let disk = *client.random.one(&DISKS);
-        let tp = client.random.one(&tps).clone();
+        let disk = *client.random.choose(&DISKS);
+        let tp = client.random.choose(&tps).clone();
         if ask(client.shared.clone(), node, disk, vec![tp.clone()]).await {
             client.shared.event_log.note(format!("node {node} moves {tp} to {disk}"));
             client.succeeded();

@@ -18,7 +18,7 @@ pub(super) async fn run(mut client: Client, tps: Vec<TopicPartition>) {
     let mut next_value = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
-        let tp = client.random.one(&tps).clone();
+        let tp = client.random.choose(&tps).clone();
         let count = 1 + client.random.below(4);
         let name = client.name;
         let values: Vec<_> = (0..count).map(|n| format!("{name}/{}", next_value + n)).collect();

@@ -105,8 +105,8 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
         ],
         LEDGER => &[
             ("cleanup.policy", "compact"),
-            ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),
-            ("delete.retention.ms", *client.random.one(&["3000", "3000", "86400000"])),
+            ("segment.ms", *client.random.choose(&["1500", "4000", "12000"])),
+            ("delete.retention.ms", *client.random.choose(&["3000", "3000", "86400000"])),
         ],
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
         _ => &[],
@@ -121,8 +121,9 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
     }
     if is_tiered(&client.shared.site, topic) {
         // With retention by time even the active segment is rolled, so the local log is often empty.
-        let local =
-            *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
+        let local = *client
+            .random
+            .choose(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
         settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
     }
     // A diskless topic writes its batches straight to the object store. With tiering, `INPUT`

@@ -73,7 +73,7 @@ pub(super) async fn run(mut client: Client) {
         let node = 1 + client.random.below(NODES as usize) as NodeId;
         let (kind, name, (key, values)) = choose(&mut client, node);
         let deletes = client.random.below(4) == 0;
-        let value = if deletes { None } else { Some(*client.random.one(values)) };
+        let value = if deletes { None } else { Some(*client.random.choose(values)) };
         let request = alter_request(vec![change(kind.0, &name, [(key, value)])]);
 
         if let Ok(connection) = client.shared.connect(node, TIME_LIMIT_MS).await {
@@ -105,7 +105,7 @@ fn choose(client: &mut Client, node: NodeId) -> (ResourceType, String, Choice) {
     if site.features.compaction {
         names.push(LEDGER);
     }
-    let topic = *random.one(&names);
+    let topic = *random.choose(&names);
     let (kind, name, choices) = match random.below(6) {
         0 => (ResourceType::BROKER, String::new(), BROKER_SETTINGS),
         1 => (ResourceType::BROKER, node.to_string(), BROKER_SETTINGS),
@@ -114,5 +114,5 @@ fn choose(client: &mut Client, node: NodeId) -> (ResourceType, String, Choice) {
         }
         _ => (ResourceType::TOPIC, topic.to_owned(), TOPIC_SETTINGS),
     };
-    (kind, name, *random.one(choices))
+    (kind, name, *random.choose(choices))
 }

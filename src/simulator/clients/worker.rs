@@ -71,7 +71,7 @@ pub(super) async fn run(client: Client) {
             next_heartbeat = Instant::now() + HEARTBEAT;
         }
 
-        let tp = worker.client.random.one(&worker.tps).clone();
+        let tp = worker.client.random.choose(&worker.tps).clone();
         if worker.is_assigned && worker.work(&tp).await.is_ok() {
             worker.client.succeeded();
         } else {
@@ -200,7 +200,7 @@ impl Worker {
             forgotten_topics_data: forgotten.collect(),
             max_wait_ms: 200,
             min_bytes: 1,
-            max_records: *self.client.random.one(&[3, 20, 200]),
+            max_records: *self.client.random.choose(&[3, 20, 200]),
             batch_size: 10,
             share_acquire_mode: self.client.random.below(2) as i8,
             ..Default::default()

@@ -86,7 +86,7 @@ impl Disaster {
         self.world.replicas.forget_metadata();
         self.world.has_two_histories = false;
         self.world.network.repair();
-        let gap_ms = *self.world.random.one(&[1, 3_000]);
+        let gap_ms = *self.world.random.choose(&[1, 3_000]);
         self.start_all(gap_ms).await;
         self.recover_fully().await
     }
@@ -383,7 +383,7 @@ impl Disaster {
 }
 
 fn has_noticed_rival(machine: &Machine) -> bool {
-    machine.node.as_ref().is_some_and(|running| running.quorum().rivals().is_some())
+    machine.node.as_ref().is_some_and(|running| running.quorum().rival_quorum_problem().is_some())
 }
 
 fn count_all_strays(world: &World) -> usize {

@@ -134,7 +134,7 @@ impl Disaster {
             directories: !has_applications && chance(25),
             compaction: has_applications && chance(25),
             tiering: (has_applications || kind == Kind::Refusals) && chance(25),
-            separate_controllers: *random.one(&[0, 0, 0, 1, 1, 3]),
+            separate_controllers: *random.choose(&[0, 0, 0, 1, 1, 3]),
             ..Features::default()
         };
 
@@ -197,7 +197,7 @@ impl Disaster {
 
     /// Creates the topic while the writers already wait for it, and waits for its first records.
     async fn create_topic(&mut self) -> Option<()> {
-        let mut settings = vec![("segment.ms", *self.world.random.one(&["2000", "600000"]))];
+        let mut settings = vec![("segment.ms", *self.world.random.choose(&["2000", "600000"]))];
         if self.kind == Kind::Refusals {
             self.delay_metadata();
             if self.world.site.features.tiering {

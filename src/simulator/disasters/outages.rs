@@ -40,7 +40,7 @@ impl Disaster {
             self.cut_power(spared).await;
         }
 
-        let gap_ms = *self.world.random.one(&[1, 1_000, 10_000]);
+        let gap_ms = *self.world.random.choose(&[1, 1_000, 10_000]);
         self.start_all(gap_ms).await;
         self.stop_on_finding()
     }

@@ -20,7 +20,7 @@ impl Disaster {
 
         let world = &self.world;
         let mut client = Client::for_task("judge", &self.world.shared);
-        let problems = problems::of_brokers(&mut client.cluster, Vec::new())
+        let problems = problems::broker_problems(&mut client.cluster, Vec::new())
             .await
             .map_err(|error| world.event_log.report_violation(error))
             .ok()?;

@@ -289,7 +289,7 @@ impl World {
             new_world.start(node);
         }
         if new_world.recover_fully().await {
-            new_world.restore(&self.operator.backups, self.random.one(&saved)).await;
+            new_world.restore(&self.operator.backups, self.random.choose(&saved)).await;
         } else {
             new_world.event_log.report_violation("a new cluster does not serve");
         }

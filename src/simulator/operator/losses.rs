@@ -87,7 +87,7 @@ impl World {
         split(&bytes)
             .flatten()
             .filter_map(|batch| {
-                let reference = Reference::of(&batch).ok()??;
+                let reference = Reference::parse(&batch).ok()??;
                 if reference.size != reference.object_size {
                     return None;
                 }
@@ -122,12 +122,13 @@ impl World {
             return None;
         }
 
-        let (stem, offsets) = self.random.one(&segments).clone();
+        let (stem, offsets) = self.random.choose(&segments).clone();
         // A segment that reaches up to a local log may lose only its records. As in Kafka, a new
         // replica starts from the producer state in that segment's indexes, which exists nowhere
         // else.
         let endings = [".log", ".indexes", ".rsm-manifest"];
-        let ending = if offsets.end >= local_start { ".log" } else { *self.random.one(&endings) };
+        let ending =
+            if offsets.end >= local_start { ".log" } else { *self.random.choose(&endings) };
         Some(Loss { key: format!("{stem}{ending}"), offsets, is_shared: false })
     }
 

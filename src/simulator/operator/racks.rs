@@ -134,7 +134,7 @@ impl World {
             return;
         }
         self.turn_healer_on();
-        let rack = *self.random.one(&RACKS);
+        let rack = *self.random.choose(&RACKS);
         self.join_rack(rack);
         self.wait_for_move(MOVE_MAX).await;
     }

@@ -166,7 +166,7 @@ impl Regions {
     pub(super) async fn inject_faults(&mut self, faults: usize) -> Option<()> {
         for _ in 0..faults {
             self.inject_fault().await?;
-            let wait_ms = *self.random.one(&[0, 100, 1_000, 3_000]);
+            let wait_ms = *self.random.choose(&[0, 100, 1_000, 3_000]);
             self.run_for(Duration::from_millis(wait_ms)).await?;
         }
         Some(())
@@ -174,7 +174,7 @@ impl Regions {
 
     /// Injects one fault: into the link, the source or the destination.
     pub(super) async fn inject_fault(&mut self) -> Option<()> {
-        let step = *self.random.one(&STEPS);
+        let step = *self.random.choose(&STEPS);
         match self.random.below(8) {
             0 => self.cut_link(),
             1..=3 if !self.is_source_dead => self.source.step(step).await,

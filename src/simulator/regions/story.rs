@@ -84,14 +84,14 @@ impl Story {
         // Both scenarios are drawn first, whether or not they are used. Repeated entries are more
         // likely.
         let history = History {
-            month: *random.one(&MONTHS),
+            month: *random.choose(&MONTHS),
             excludes: [random.below(2) == 0, random.below(2) == 0],
             is_archive: random.below(5) < 2,
-            expiry: *random.one(&[None, None, Some(Expiry::Time), Some(Expiry::Setting)]),
+            expiry: *random.choose(&[None, None, Some(Expiry::Time), Some(Expiry::Setting)]),
             is_missed: random.below(3) > 0,
         };
         let loss = Loss {
-            cause: *random.one(&[
+            cause: *random.choose(&[
                 Cause::Snapshot,
                 Cause::Copy,
                 Cause::Copy,

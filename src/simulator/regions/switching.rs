@@ -116,7 +116,7 @@ impl Regions {
             sleep(STEP_POLL_INTERVAL * self.random.below(4) as u32).await;
             self.event_log.count_if(Event::DisturbedSwitch, self.outcome(serial).is_none());
 
-            let life = Duration::from_millis(*self.random.one(&[20, 100, 500, 60_000]));
+            let life = Duration::from_millis(*self.random.choose(&[20, 100, 500, 60_000]));
             // Kill all commands, let a second operator cancel or run the same switch, or inject a
             // fault.
             match self.random.below(6) {

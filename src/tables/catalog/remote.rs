@@ -51,7 +51,7 @@ impl Remote {
     ///
     /// # Errors
     /// A message that names the setting that is wrong.
-    pub fn of(config: &Config) -> Result<Option<Self>, String> {
+    pub fn from_config(config: &Config) -> Result<Option<Self>, String> {
         let uri = config.iceberg_catalog_uri().trim_end_matches('/');
         if uri.is_empty() {
             return Ok(None);
@@ -204,7 +204,7 @@ impl Remote {
     /// The outcome is reported to `self.dependency`, which tracks the catalog's health.
     async fn call(&self, path: &str, body: Option<&Value>, expected: &[u16]) -> Result<Response> {
         let secret = self.secret.value(&self.dependency).await;
-        let credential = Fingerprint::of(&[&self.endpoint.url.origin(), &secret]);
+        let credential = Fingerprint::new(&[&self.endpoint.url.origin(), &secret]);
         // Fails without a request during the pause after the catalog has refused this credential.
         self.dependency.admit(credential)?;
         let (token, is_fresh) = self.token(secret, credential).await?;

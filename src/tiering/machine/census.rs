@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
-use vltava_log::reference::Needs;
+use vltava_log::reference::ObjectSet;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
 use vltava_protocol::wire::records::checksum;
@@ -34,7 +34,7 @@ pub(crate) struct Report {
     /// The replicas that were read, each with the leader epoch and its high watermark at that time.
     pub(crate) replicas: BTreeMap<TopicIdPartition, (LeaderEpoch, Offset)>,
     /// The shared objects that the reported replicas' logs refer to.
-    pub(crate) needs: Needs,
+    pub(crate) needs: ObjectSet,
 }
 
 fn take_uuid(bytes: &mut &[u8]) -> Uuid {
@@ -82,7 +82,7 @@ impl Report {
             incarnation,
             stamp,
             replicas: replicas.collect_map(),
-            needs: Needs::decode(needs)?,
+            needs: ObjectSet::decode(needs)?,
         })
     }
 }
@@ -102,7 +102,7 @@ struct Reach {
 /// The combined reports on which shared objects the replicas of all brokers need.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
-    pub(crate) needs: Needs,
+    pub(crate) needs: ObjectSet,
     partitions: BTreeMap<TopicIdPartition, Reach>,
 }
 

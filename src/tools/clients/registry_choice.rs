@@ -104,8 +104,10 @@ pub async fn on_this_machine(
     }
 
     for profile in devs.iter().filter_map(|dev| Profile::read(&dev.profile).ok()) {
-        if brokers_id.is_some() && id_of_registry(&profile.of_registry()).await == brokers_id {
-            return Ok(profile.of_registry());
+        if brokers_id.is_some()
+            && id_of_registry(&profile.registry_properties()).await == brokers_id
+        {
+            return Ok(profile.registry_properties());
         }
     }
 

@@ -166,7 +166,7 @@ pub(super) fn in_project() -> Vec<Dev> {
 ///
 /// # Errors
 /// Any choice would be a guess.
-pub fn meant() -> Result<Option<Dev>, String> {
+pub fn find_intended() -> Result<Option<Dev>, String> {
     let running = running();
     let project = in_project();
     let choices = if project.is_empty() { &running } else { &project };

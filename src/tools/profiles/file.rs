@@ -55,7 +55,7 @@ impl Profile {
     }
 
     /// The properties for a client of the registry.
-    pub fn of_registry(&self) -> Properties {
+    pub fn registry_properties(&self) -> Properties {
         registry::registry_properties(&self.properties)
     }
 

@@ -165,7 +165,7 @@ pub(crate) fn complete(
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());
     }
-    Ok(Some(profile.of_registry()))
+    Ok(Some(profile.registry_properties()))
 }
 
 /// Adds the cluster of a running `vltava dev` to `line`, if there is one. `option` is the command's
@@ -176,7 +176,7 @@ fn complete_with_dev(
     key: &str,
     line: &mut impl Line,
 ) -> Result<Option<Properties>, String> {
-    let Some(dev) = dev::meant()? else { return Ok(None) };
+    let Some(dev) = dev::find_intended()? else { return Ok(None) };
     let profile = Profile::read(&dev.profile)?;
     complain(&format!("Using the cluster of 'vltava dev': {}\n", dev.name()));
     let address = property(&profile.properties, key)
@@ -185,7 +185,7 @@ fn complete_with_dev(
     if files(program, line).next().is_none() {
         line.add("command-config", profile.path.clone());
     }
-    Ok(Some(profile.of_registry()))
+    Ok(Some(profile.registry_properties()))
 }
 
 /// Refuses the profile of `vltava profiles use` in the folder of a `vltava dev` that is another cluster.

@@ -120,7 +120,7 @@ pub async fn with_lists(
     cluster: &mut Cluster,
     topics: &[String],
 ) -> Result<Vec<String>, ClientError> {
-    let mut lists_by_topic = settings::of_topics(cluster, topics, &[LEADERS, FOLLOWERS]).await?;
+    let mut lists_by_topic = settings::topic_values(cluster, topics, &[LEADERS, FOLLOWERS]).await?;
     lists_by_topic.retain(|_, lists| lists.values().any(|list| !matches!(list.as_str(), "" | "*")));
     Ok(lists_by_topic.into_keys().collect())
 }
@@ -137,7 +137,7 @@ async fn alter(
     cluster: &mut Cluster,
     resources: Vec<AlterConfigsResource>,
 ) -> Result<(), Exception> {
-    let by_brokers = !cluster.is_of_controllers();
+    let by_brokers = !cluster.is_for_controllers();
     let (broker_changes, others): (Vec<_>, Vec<_>) =
         resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);
 

@@ -70,7 +70,7 @@ impl Client {
     }
 
     fn begin(&mut self, shard: &mut Shard, dice: &mut Random) -> Replies {
-        let timeout_ms = *dice.one(&[20_000, 60_000]);
+        let timeout_ms = *dice.choose(&[20_000, 60_000]);
         let replies = shard.ask_fully(|fresh_id| TransactionRequest::Init {
             transactional_id: ID.into(),
             timeout_ms,

@@ -52,7 +52,7 @@ impl World {
         let told = self.told.get(id).map_or(&[][..], Vec::as_slice);
         match (told.last(), dice.below(8)) {
             (Some(last), 0..=4) => *last,
-            (Some(_), 5) => *dice.one(told),
+            (Some(_), 5) => *dice.choose(told),
             (Some((producer_id, epoch)), 6) => (*producer_id, epoch.saturating_add(1)),
             _ => (dice.below(200) as i64, dice.below(3) as i16),
         }
@@ -164,7 +164,7 @@ impl World {
 
 fn init(shard: &mut Shard, world: &mut World, id: &'static str, dice: &mut Random) -> Replies {
     let expected = (dice.below(3) == 0).then(|| world.producer(id, dice));
-    let timeout_ms = *dice.one(&[5_000, 60_000, i32::MAX]);
+    let timeout_ms = *dice.choose(&[5_000, 60_000, i32::MAX]);
     let replies = shard.ask_fully(|fresh_id| TransactionRequest::Init {
         transactional_id: id.into(),
         timeout_ms,
@@ -197,7 +197,7 @@ fn add(shard: &mut Shard, world: &World, id: &'static str, dice: &mut Random) ->
         producer_epoch,
         partitions: partitions.clone(),
         verify_only,
-        client_version: *dice.one(&[0, 2]),
+        client_version: *dice.choose(&[0, 2]),
     });
     let known = shard.machine.transactions.get(id);
     let has = |one: &TopicPartition| known.is_some_and(|known| known.contains("t", one.partition));
@@ -283,7 +283,7 @@ fn end(
     dice: &mut Random,
 ) -> Replies {
     let (producer_id, producer_epoch) = world.producer(id, dice);
-    let client_version = *dice.one(&[0, 2, 2]);
+    let client_version = *dice.choose(&[0, 2, 2]);
     cause.ends = Some(((producer_id, producer_epoch), client_version));
     let committed = dice.below(2) == 0;
     let replies = shard.ask_fully(|fresh_id| TransactionRequest::End {
@@ -330,7 +330,7 @@ fn good(shard: &mut Shard, world: &mut World, good: &mut Client, dice: &mut Rand
 }
 
 fn step(shard: &mut Shard, world: &mut World, dice: &mut Random) {
-    let id = *dice.one(&IDS);
+    let id = *dice.choose(&IDS);
     let mut cause = Cause { adds: false, ends: None };
     let replies = match dice.below(24) {
         0..=3 => init(shard, world, id, dice),
@@ -367,7 +367,7 @@ fn history(seed: u64, steps: usize) {
     // The client's transaction version is written only from level 1 on.
     let mut shard = Shard::new(settings, level.max(1));
     let mut world = World::default();
-    let mut client = Client::new(if level < 2 { 0 } else { *dice.one(&[0, 2]) });
+    let mut client = Client::new(if level < 2 { 0 } else { *dice.choose(&[0, 2]) });
     for _ in 0..steps {
         step(&mut shard, &mut world, &mut dice);
         client.is_excused |= world.has_acted.remove(client::ID);

@@ -43,7 +43,7 @@ pub(crate) fn authenticates_clients(config: &Config, listener: &Listener) -> boo
     protocol.has_sasl()
         || (protocol.has_tls()
             && config
-                .of_listener(&listener.name, None, "ssl.client.auth")
+                .listener_setting(&listener.name, None, "ssl.client.auth")
                 .is_some_and(|mode| mode.eq_ignore_ascii_case("required")))
 }
 
@@ -57,8 +57,9 @@ pub(crate) fn mechanisms(config: &Config, listener: &Listener) -> Vec<Mechanism>
     if !listener.security_protocol.has_sasl() {
         return Vec::new();
     }
-    let enabled =
-        config.of_listener(&listener.name, None, "sasl.enabled.mechanisms").unwrap_or_default();
+    let enabled = config
+        .listener_setting(&listener.name, None, "sasl.enabled.mechanisms")
+        .unwrap_or_default();
     list_items(&enabled)
         .filter_map(Mechanism::from_name)
         .filter(|mechanism| *mechanism != Mechanism::Gssapi)
@@ -133,7 +134,7 @@ impl Login {
         let groups = certified.groups.clone();
         let groups = if has_directory_groups(config) { groups.partial() } else { groups };
         Self {
-            principal: Principal::of(&certified.principal).in_groups(groups),
+            principal: Principal::parse(&certified.principal).in_groups(groups),
             proof: Proof::Certificate(certified),
         }
     }
@@ -244,8 +245,10 @@ impl Logins {
         // Hashing a password is slow. So one address runs one check at a time, of which the
         // listener allows only a few at once. The first gate keeps one user's attempts from filling
         // the address's queue.
-        let user_gate = self.gates.of(&format!("{address} {user}"), || Semaphore::new(1));
-        let address_gate = self.gates.of(&address.to_string(), || Semaphore::new(1));
+        let user_gate =
+            self.gates.get_or_insert_with(&format!("{address} {user}"), || Semaphore::new(1));
+        let address_gate =
+            self.gates.get_or_insert_with(&address.to_string(), || Semaphore::new(1));
         let permits = match credentials {
             Credentials::Password { .. } => Some((
                 user_gate.acquire().await,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use vltava_network::http::{Body, Held, Peer, Share, Unread, Upload};
+use vltava_network::http::{Body, Peer, Reservation, Share, Unread, Upload};
 
 /// How long a request waits for each resource while its user's other requests hold it.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ pub(crate) fn cost(bytes: usize, values: usize) -> usize {
 }
 
 /// Waits to reserve `amount` of a user's share of a resource; false on a timeout.
-pub(crate) async fn wait_for(held: &mut Held, amount: usize) -> bool {
+pub(crate) async fn wait_for(held: &mut Reservation, amount: usize) -> bool {
     timeout(WAIT_MAX, held.wait_for(amount)).await.is_ok()
 }
 
@@ -48,11 +48,11 @@ pub(crate) struct Ticket {
     pub(crate) share: Share,
     pub(crate) peer: Peer,
     /// The request's slot among the user's concurrent requests.
-    slot: RefCell<Held>,
+    slot: RefCell<Reservation>,
     /// The memory for the raw body.
-    body: Held,
+    body: Reservation,
     /// The memory for the parsed body and the work on it.
-    parsed: Held,
+    parsed: Reservation,
 }
 
 impl Ticket {

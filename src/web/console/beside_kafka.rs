@@ -109,7 +109,7 @@ fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
     // Without SASL, omit the node's certificate: it would authenticate the client as the node itself.
     let setting = |key: &str| {
         let is_omitted = key.starts_with("ssl.key") && !protocol.has_sasl();
-        if is_omitted { None } else { config.of_listener(name, None, key) }
+        if is_omitted { None } else { config.listener_setting(name, None, key) }
     };
     let tls = if protocol.has_tls() { Some(tls::Client::load(&setting).ok()?) } else { None };
 

@@ -83,7 +83,7 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
 
 /// The problems that the brokers report.
 pub(super) async fn problems(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let problems = problems::of_brokers(cluster, Vec::new()).await?;
+    let problems = problems::broker_problems(cluster, Vec::new()).await?;
     Ok(problems
         .iter()
         .map(|problem| json!({"broker": problem.node, "text": problem.text}))

@@ -53,7 +53,7 @@ pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<
         *sum = sum.zip(count).map(|(sum, count)| sum.saturating_add(count));
     }
 
-    let settings = settings::of_topics(cluster, counts.keys(), &SHOWN).await?;
+    let settings = settings::topic_values(cluster, counts.keys(), &SHOWN).await?;
     let details = counts.into_iter().map(|(name, count)| {
         (name.to_owned(), json!({"records": count, "settings": settings.get(name)}))
     });

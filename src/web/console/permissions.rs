@@ -65,14 +65,14 @@ pub(super) async fn describe(
     acls::describe(cluster, acls::Filter { host_filter: Some(String::new()), ..acls::any() })
         .await?;
     let context = node.registry.context();
-    let authorizer = Authorizer::of(&context.config.load())
+    let authorizer = Authorizer::from_config(&context.config.load())
         .ok_or_else(|| Fault::unknown("No ACLs decide on this broker."))?;
     let resource = asked.resource()?;
 
     // Build the login that is asked about: the principal with the given groups, and those that a
     // directory adds.
     let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
-    let given = Principal::of(&asked.principal);
+    let given = Principal::parse(&asked.principal);
     let given = match given.as_str().strip_prefix(GROUP) {
         // Roles reach a group only through a login that is in it, so a group is made its own
         // member.

@@ -118,8 +118,9 @@ impl SignOn {
         let secret = check_node(self.node, &returned.attempt)?;
 
         // Limit the trades that run at once, for each address and in total.
-        let address_permits =
-            self.address_trades.of(&address.to_string(), || Semaphore::new(ADDRESS_TRADES_MAX));
+        let address_permits = self
+            .address_trades
+            .get_or_insert_with(&address.to_string(), || Semaphore::new(ADDRESS_TRADES_MAX));
         let acquiring = timeout(TRADE_WAIT, async {
             (address_permits.acquire().await, self.trades.acquire().await)
         });

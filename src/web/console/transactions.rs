@@ -66,7 +66,7 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
     let owners = if open.is_empty() {
         BTreeMap::new()
     } else {
-        transactions::of_producers(
+        transactions::find_by_producer_ids(
             cluster,
             open.iter().map(|transaction| transaction.producer_id).collect(),
         )

@@ -32,7 +32,7 @@ pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, 
         .find(|entry| entry.id == asked.id)
         .ok_or_else(|| Fault::unknown("The act is no longer in the list."))?;
     let names = Names { records: asked.name.clone(), namesake: None };
-    let plan = Plan::of(cluster, &survey, &entry, &names).await?;
+    let plan = Plan::for_entry(cluster, &survey, &entry, &names).await?;
 
     let mut steps =
         Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));

@@ -85,7 +85,7 @@ fn schema_ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)>
             for part in [Part::Key, Part::Value] {
                 let frame =
                     framed(record, part).and_then(|(header, data)| Frame::read(header, data).ok());
-                let entry = frame.map(|frame| (&*chunk.place.topic, part, frame.id));
+                let entry = frame.map(|frame| (&*chunk.partition.topic, part, frame.id));
                 if let Some(entry) = entry.filter(|entry| !ids.contains(entry)) {
                     ids.push(entry);
                 }
@@ -115,8 +115,8 @@ fn write(
 ) -> Handout {
     let mut handout = Handout::default();
     for chunk in chunks {
-        let place = &chunk.place;
-        let topic = json!(chunk.place.topic);
+        let place = &chunk.partition;
+        let topic = json!(chunk.partition.topic);
         // The offset up to which this chunk is in the response.
         let mut end = chunk.position;
         let mut is_cut = false;
@@ -171,10 +171,10 @@ fn record_to_json(
     readers: &Readers,
     limits: Limits,
 ) -> Result<String, Failure> {
-    let partition = chunk.place.partition;
+    let partition = chunk.partition.partition;
     let offset = record.offset;
     let to_json = |part| {
-        part_to_json(record, &chunk.place.topic, part, form, readers, limits.record / 2)
+        part_to_json(record, &chunk.partition.topic, part, form, readers, limits.record / 2)
             .map_err(|why| unreadable(chunk, part, offset, &why))
     };
     let key = to_json(Part::Key)?;
@@ -233,8 +233,11 @@ fn part_to_json(
 }
 
 fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failure {
-    let message =
-        format!("The {} at offset {offset} of {} cannot be read: {why}.", part.name(), chunk.place);
+    let message = format!(
+        "The {} at offset {offset} of {} cannot be read: {why}.",
+        part.name(),
+        chunk.partition
+    );
     match why.status {
         401 | 403 => Failure::new(Failure::DENIED, message),
         500.. => Failure::transient(message),

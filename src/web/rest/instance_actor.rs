@@ -381,7 +381,7 @@ async fn check_readable(
     chunks: &[Chunk],
 ) -> Result<(), Failure> {
     for chunk in chunks {
-        match registry.may_read(caller, CLIENT_ID, &chunk.place.topic).await {
+        match registry.may_read(caller, CLIENT_ID, &chunk.partition.topic).await {
             Some(true) => {}
             Some(false) => {
                 return Err(ClientError::Api(ErrorCode::TopicAuthorizationFailed.into()).into());

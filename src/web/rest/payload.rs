@@ -8,7 +8,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::value::RawValue;
 
 use super::failure::Failure;
-use vltava_network::http::{Held, Job};
+use vltava_network::http::{Job, Reservation};
 use vltava_schemas::catalog::{Part, Writer};
 use vltava_schemas::{Format, Quoting, values_in};
 
@@ -31,11 +31,11 @@ pub(super) struct EncodingMemory {
     /// The bytes by which the encoded records exceed the size of their JSON.
     grown: usize,
     /// The reservation for `grown`. The rest is covered by the reservation for the request's body.
-    room: Held,
+    room: Reservation,
 }
 
 impl EncodingMemory {
-    pub(super) const fn begin(room: Held) -> Self {
+    pub(super) const fn begin(room: Reservation) -> Self {
         Self { bytes: 0, grown: 0, room }
     }
 

@@ -70,8 +70,10 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
     }];
     let written = Manifest::write(
         "s3://lake/t/1.avro".to_owned(),
-        (7, 1),
-        (&Schema::default(), &Default::default()),
+        7,
+        1,
+        &Schema::default(),
+        &Default::default(),
         &files,
     );
     let (manifest, bytes) = written.expect("it fits its schema");

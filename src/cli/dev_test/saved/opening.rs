@@ -43,7 +43,7 @@ async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
     let topics = client.metadata(None, allows_creation).await.map_err(failed)?.topics;
     let names = topics.iter().filter_map(|topic| topic.name.as_deref());
     let keys = [KEY, DISKLESS_ENABLE, "remote.storage.enable"];
-    let topic_settings = settings::of_topics(client, names, &keys).await.map_err(failed)?;
+    let topic_settings = settings::topic_values(client, names, &keys).await.map_err(failed)?;
 
     for topic in &topics {
         let name = topic.name.as_deref().unwrap_or_default();

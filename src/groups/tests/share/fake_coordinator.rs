@@ -101,7 +101,8 @@ impl FakeShareCoordinator {
                         self.states.insert(partition, epoch);
                     }
                     outcome.fenced_by = outcome.fenced_by.max(known.filter(|_| is_fenced));
-                    let into = if is_begun { &mut outcome.begun } else { &mut outcome.refused };
+                    let into =
+                        if is_begun { &mut outcome.initialized } else { &mut outcome.refused };
                     add(into, partition);
                 }
                 Some(Answer::Begun(outcome))

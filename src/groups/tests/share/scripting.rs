@@ -43,7 +43,7 @@ pub(in crate::tests) fn request(
             let none = Partitions::new();
             let is_begun = name == "share-begun";
             let (begun, refused) = if is_begun { (partitions, none) } else { (none, partitions) };
-            let outcome = initialize::Outcome { epoch, begun, refused, fenced_by };
+            let outcome = initialize::Outcome { epoch, initialized: begun, refused, fenced_by };
             ShareRequest::Initialized { group_id, outcome }
         }
         "share-partitions" => ShareRequest::Partitions { group_id },

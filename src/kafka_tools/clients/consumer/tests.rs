@@ -300,7 +300,7 @@ fn a_member_stays_in_the_group_while_it_processes_records() {
             }
         };
         consumer.run_while_heartbeating(slow).await;
-        assert!(consumer.is_assigned(&chunk.place).await.expect("nothing is wrong"));
+        assert!(consumer.is_assigned(&chunk.partition).await.expect("nothing is wrong"));
         assert_eq!(state.lock().joins, 1);
     });
 }
@@ -341,9 +341,9 @@ fn topics_and_partitions_may_appear_later() {
         let (mut consumer, state) = start(&[]).await;
         poll_until(&mut consumer, &state, |state| state.joins == 1).await;
         state.lock().led = vec![true];
-        assert_eq!(next(&mut consumer).await.place, place(0));
+        assert_eq!(next(&mut consumer).await.partition, place(0));
         state.lock().led = vec![true; 2];
-        while next(&mut consumer).await.place != place(1) {}
+        while next(&mut consumer).await.partition != place(1) {}
     });
 }
 
@@ -352,11 +352,11 @@ fn a_partition_without_a_leader_keeps_no_other_waiting() {
     run(async {
         let (mut consumer, state) = start(&[false, true]).await;
         let chunk = next(&mut consumer).await;
-        assert_eq!(chunk.place, place(1));
+        assert_eq!(chunk.partition, place(1));
         consumer.mark_consumed(&chunk, RECORDS);
         assert!(consumer.event().is_none());
         state.lock().led = vec![true; 2];
-        assert_eq!(next(&mut consumer).await.place, place(0));
+        assert_eq!(next(&mut consumer).await.partition, place(0));
         assert_eq!(state.lock().joins, 1);
     });
 }
@@ -385,7 +385,7 @@ fn a_topic_is_read_though_it_was_assigned_before_its_id_was_known() {
         let (mut consumer, state) = start_with(&[true], ("group.protocol", "consumer")).await;
         poll_until(&mut consumer, &state, |state| state.heartbeats > 0).await;
         state.lock().topic_id = Uuid::ONE;
-        assert_eq!(next(&mut consumer).await.place, place(0));
+        assert_eq!(next(&mut consumer).await.partition, place(0));
     });
 }
 
@@ -422,7 +422,7 @@ fn a_pattern_matches_internal_topics_only_if_that_is_wanted() {
             let (mut consumer, state) = start_reading(subject, &[true], &[property]).await;
             state.lock().is_internal = true;
             if excluded == "false" {
-                assert_eq!(next(&mut consumer).await.place, place(0));
+                assert_eq!(next(&mut consumer).await.partition, place(0));
                 continue;
             }
             poll_until(&mut consumer, &state, |state| state.joins > 0).await;
@@ -461,7 +461,7 @@ fn reading_waits_for_pending_transactional_offsets() {
         poll_until(&mut consumer, &state, |state| state.heartbeats >= 3).await;
         assert!(state.lock().fetched.is_empty());
         state.lock().is_unstable = false;
-        assert_eq!(next(&mut consumer).await.place, place(0));
+        assert_eq!(next(&mut consumer).await.partition, place(0));
     });
 }
 
@@ -480,9 +480,9 @@ fn reading_goes_on_where_a_new_leader_has_truncated_its_log() {
 fn the_partition_that_has_waited_longest_is_fetched_first() {
     run(async {
         let (mut consumer, state) = start(&[false, true]).await;
-        assert_eq!(next(&mut consumer).await.place, place(1));
+        assert_eq!(next(&mut consumer).await.partition, place(1));
         state.lock().led = vec![true; 2];
-        assert_eq!(next(&mut consumer).await.place, place(0));
+        assert_eq!(next(&mut consumer).await.partition, place(0));
         poll_until(&mut consumer, &state, |state| state.fetched == [1, 0]).await;
     });
 }

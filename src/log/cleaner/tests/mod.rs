@@ -66,7 +66,7 @@ impl Model {
     /// Appends a batch: without a producer, of an idempotent producer (1, 2), or in a transaction (3 to 5).
     fn append(&mut self, log: &mut Log, random: &mut Random, now: Millis) {
         let producer = random.below(6) as i64;
-        let codec = *random.one(&Codec::ALL);
+        let codec = *random.choose(&Codec::ALL);
         let mut builder = BatchBuilder::new().compression(codec).transactional(producer >= 3);
         let count = 1 + random.below(4) as i32;
         if producer > 0 {
@@ -263,13 +263,13 @@ fn run(seed: u64, steps: usize, fails: bool) -> [usize; 3] {
                 if fails && random.below(2) == 0 {
                     break_something(&files, &mut random);
                 } else if !fails {
-                    files.keep_deaths();
+                    files.keep_crash_states();
                 }
                 let done = clean(&mut log, cleaned, now);
                 files.forget_failures();
                 files.set_capacity(None);
                 let synced = log.recovery_point();
-                for (at, death) in files.take_deaths().into_iter().enumerate() {
+                for (at, death) in files.take_crash_states().into_iter().enumerate() {
                     counts[1] += 1;
                     let what = format!("{what}, killed at {at}");
                     check_again(&death.after_kill(), &model, synced, &what);
@@ -408,10 +408,10 @@ fn a_value_stays_until_the_one_that_takes_its_place_is_on_the_disk() {
         append(&mut log, large(key, value), Origin::Client, NOW);
         log.roll(None, NOW).unwrap();
     }
-    files.keep_deaths();
+    files.keep_crash_states();
     let synced = log.recovery_point();
     clean(&mut log, 0, NOW).unwrap();
-    for (at, death) in files.take_deaths().into_iter().enumerate() {
+    for (at, death) in files.take_crash_states().into_iter().enumerate() {
         for seed in 0..16 {
             let log = reopen(&death.after_power_loss(seed), synced);
             let found = consume(&log, "after a power loss");

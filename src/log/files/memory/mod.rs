@@ -463,12 +463,12 @@ impl MemoryFiles {
     }
 
     /// From now on keeps, for each change, the file system as a crash during that change would leave it.
-    pub fn keep_deaths(&self) {
+    pub fn keep_crash_states(&self) {
         self.0.lock().crash_states = Some(Vec::new());
     }
 
     /// The crash states collected since the last call, in order.
-    pub fn take_deaths(&self) -> Vec<Self> {
+    pub fn take_crash_states(&self) -> Vec<Self> {
         let mut state = self.0.lock();
         let crash_states = state.crash_states.as_mut().map(std::mem::take).unwrap_or_default();
         crash_states.into_iter().map(|state| Self(Arc::new(Mutex::new(state)))).collect()

@@ -260,7 +260,7 @@ impl Form {
         // An assertion that is signed here differs each time.
         let stable = self.assertions.as_ref().and_then(Assertions::signer);
         let proof = self.authorization.as_deref().unwrap_or_default();
-        Fingerprint::of(&[
+        Fingerprint::new(&[
             &url.to_string(),
             proof,
             stable.as_deref().unwrap_or(body),

@@ -216,7 +216,7 @@ async fn open_connections_end_when_their_certificate_is_revoked() {
     let lists = format!("{}, {}", file("house.crl"), file("between.crl"));
     let lenient = server("node.pem", &[REQUIRED]);
     let strict = server("node.pem", &[REQUIRED, ("ssl.crl.location", &lists)]);
-    let chain = |name: &str| crate::tls::PeerChain::of(Some(&certificates(name)));
+    let chain = |name: &str| crate::tls::PeerChain::new(Some(&certificates(name)));
     assert_eq!(strict.revocation(&chain("node.pem")), None);
     let checks = std::cell::Cell::new(0);
     let revoked = chain("client.pem").until_revoked(|chain| {

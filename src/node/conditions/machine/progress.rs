@@ -101,7 +101,7 @@ impl Progress {
                     && reported.insert((group, topic))
                 {
                     let text = format!("{text} in partition {partition}. See `vltava why lag`");
-                    problems.push(code.problem(text).of_group(group, topic));
+                    problems.push(code.problem(text).with_group(group, topic));
                 }
             }
         }

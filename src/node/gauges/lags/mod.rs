@@ -28,7 +28,7 @@ use crate::parts::NodeParts;
 use leaders::{Leaders, Question, Wanted};
 use memory::Memory;
 use shares::SharePositions;
-use vltava_groups::request::Surveyed;
+use vltava_groups::request::GroupSummary;
 use vltava_log::view::PartitionView;
 use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
@@ -57,7 +57,7 @@ pub(super) struct Position {
 /// A group with its positions.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    pub(super) surveyed: Surveyed,
+    pub(super) surveyed: GroupSummary,
     /// The positions of a share group, which commits no offsets. They are empty for other groups,
     /// and `None` if they are not known.
     pub(super) shared: Option<Vec<Position>>,
@@ -117,7 +117,7 @@ impl Lags {
     pub(super) async fn collect(
         self: Arc<Self>,
         parts: Arc<NodeParts>,
-        surveyed: Vec<Surveyed>,
+        surveyed: Vec<GroupSummary>,
     ) -> Found {
         let groups = Arc::new(self.shares.add_to(&parts.context, surveyed).await);
 

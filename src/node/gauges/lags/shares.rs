@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Group, KEPT_MS, Position};
-use vltava_groups::request::{GroupReply, GroupRequest, Surveyed};
+use vltava_groups::request::{GroupReply, GroupRequest, GroupSummary};
 use vltava_groups::share::request::{ShareReply, ShareRequest};
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::read_share_group_state_summary::{
@@ -37,7 +37,7 @@ impl SharePositions {
     pub(super) async fn add_to(
         &self,
         context: &Arc<Context>,
-        surveyed: Vec<Surveyed>,
+        surveyed: Vec<GroupSummary>,
     ) -> Vec<Group> {
         let share_ids = surveyed
             .iter()
@@ -89,7 +89,7 @@ impl SharePositions {
     }
 }
 
-fn is_share_group(group: &Surveyed) -> bool {
+fn is_share_group(group: &GroupSummary) -> bool {
     group.protocol == "share"
 }
 

@@ -274,7 +274,7 @@ fn remote_segments_follow_their_topics_master_key_and_are_destroyed_with_it() {
             rounds(5).await;
             let tier = site.node().replicas().tier().expect("it is on");
             let copies =
-                tier.copies(&site.replica().expect("it is there").id).expect("they are read");
+                tier.segments(&site.replica().expect("it is there").id).expect("they are read");
             tier.storage.read(&copies.key(copies.iter().next().expect("a copy")), 0, 9).await
         };
         site.write(1).await;

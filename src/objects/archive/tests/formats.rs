@@ -210,7 +210,7 @@ async fn a_changed_object_gives_an_error_or_bytes_and_never_a_panic() {
         let rig = Rig::new(&aiven(more));
         rig.archive.copy(new_copy(&records(2_500))).await.expect("it is copied");
         for _ in 0..400 {
-            let name = random.one(&rig.memory.keys()).clone();
+            let name = random.choose(&rig.memory.keys()).clone();
             let sound = rig.memory.object(&name).expect("it is there");
             let mut bytes = sound.to_vec();
             let at = random.below(sound.len().min(330));
@@ -222,7 +222,7 @@ async fn a_changed_object_gives_an_error_or_bytes_and_never_a_panic() {
             }
             rig.memory.set_object(&name, Some(bytes.into()));
             rig.archive.forget(&key(), 0..u64::MAX);
-            let index = rig.archive.index(&key(), *random.one(&IndexKind::ALL)).await.map(drop);
+            let index = rig.archive.index(&key(), *random.choose(&IndexKind::ALL)).await.map(drop);
             for outcome in [rig.archive.read(&key(), 0, 9_000).await.map(drop), index] {
                 assert!(matches!(outcome, Ok(()) | Err(Error::Damaged(_))), "{outcome:?}");
             }

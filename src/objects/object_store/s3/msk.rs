@@ -24,9 +24,8 @@ const IGNORED_OPTIONS: [&str; 4] =
 pub fn is_asked(setting: &dyn Fn(&str) -> Option<String>) -> bool {
     match setting("sasl.mechanism").as_deref().map(str::trim) {
         Some("AWS_MSK_IAM") => true,
-        Some("OAUTHBEARER") => {
-            setting("sasl.login.callback.handler.class").is_some_and(|class| is_amazons(&class))
-        }
+        Some("OAUTHBEARER") => setting("sasl.login.callback.handler.class")
+            .is_some_and(|class| is_amazon_class(&class)),
         _ => false,
     }
 }
@@ -112,7 +111,7 @@ fn covers(entry: &str, host: &str) -> bool {
 }
 
 /// Whether a Java class is one of Amazon's library for this login.
-pub fn is_amazons(class: &str) -> bool {
+pub fn is_amazon_class(class: &str) -> bool {
     class.trim().starts_with("software.amazon.msk.auth.iam.")
 }
 

@@ -57,7 +57,7 @@ impl Role {
 
     /// Assumes the role, and returns new keys with their lifetime.
     pub(super) async fn assume(&self, issuer: &Issuer) -> Result<Issued<Keys>, Error> {
-        let credential = Fingerprint::of(&[&self.service.url.origin(), &self.name, &self.token]);
+        let credential = Fingerprint::new(&[&self.service.url.origin(), &self.name, &self.token]);
         issuer.ask(credential, self.ask()).await
     }
 

@@ -235,7 +235,7 @@ impl Plan {
             && json["type"].is_null()
         {
             let token = Token::new(token).ok_or("the field access_token is not a token")?;
-            let credential = Fingerprint::of(&[token.secret()]);
+            let credential = Fingerprint::new(&[token.secret()]);
             return Ok(Self { first: First::Token(token), impersonation: None, credential });
         }
 
@@ -275,7 +275,7 @@ impl Plan {
         // assertion, which differs each time, and whose key is in the JSON anyway.
         let subject_token = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
         let credential =
-            Fingerprint::of(&[&*json.to_string(), subject_token.map_or("", |(_, token)| token)]);
+            Fingerprint::new(&[&*json.to_string(), subject_token.map_or("", |(_, token)| token)]);
         Ok(Self { first: First::Grant(Box::new(grant)), impersonation, credential })
     }
 }

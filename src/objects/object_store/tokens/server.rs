@@ -77,7 +77,7 @@ impl Server {
 
     /// The identity of a credential for this server.
     pub(crate) fn fingerprint(&self, parts: &[&str]) -> Fingerprint {
-        Fingerprint::of(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
+        Fingerprint::new(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
     }
 
     /// Sends a request, and returns the body if the status is 200. An error shows none of

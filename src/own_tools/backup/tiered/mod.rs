@@ -149,7 +149,7 @@ fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failur
         .get(KEYS_LOCATION)
         .ok_or_else(|| Failure::new(format!("the settings lack {KEYS_LOCATION}")))?;
     let keys = vltava_tools::key_file::open(path.trim(), || Ok(settings.clone()));
-    Ok(MasterKeys::of(keys.map_err(Failure::new)?))
+    Ok(MasterKeys::new(keys.map_err(Failure::new)?))
 }
 
 /// Opens the tiered storage that a node's `settings` describe.

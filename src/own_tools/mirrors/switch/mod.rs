@@ -17,7 +17,7 @@ use crate::command::{self, FAILED, Failure};
 use crate::takeover::check::report::{Level, list_some};
 use vltava_client::mirrors::{self, questions};
 use vltava_client::{ClientError, Cluster};
-use vltava_operations::switch::{self, Failed, Order, Sides, Standing, Switcher};
+use vltava_operations::switch::{self, Failed, Order, Sides, SwitchStatus, Switcher};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_protocol::mirrors::switch::{Stage, Switch};
@@ -78,20 +78,20 @@ pub(super) async fn switch(
     let mut topics = Vec::from_iter(topics.into_iter().map(|described| described.topic));
     topics.sort_unstable();
 
-    let (current, is_decided) = match sides.standing() {
-        Standing::Opposed => {
+    let (current, is_decided) = match sides.status() {
+        SwitchStatus::Opposed => {
             return Err(Failure::new(
                 "a switch in the other direction is under way: finish it first",
             ));
         }
         _ if parsed.has("cancel") => return cancel(parsed, &mut source, cluster, &sides).await,
-        Standing::Cancelled(_) => {
+        SwitchStatus::Cancelled(_) => {
             return Err(Failure::new("the last switch is only half taken back: add --cancel"));
         }
         // No mirror is left to switch, because an earlier run has finished.
-        Standing::Idle(_)
+        SwitchStatus::Idle(_)
             if topics.is_empty()
-                && sides.of_destination().is_some_and(|switch| switch.stage == Stage::Serving) =>
+                && sides.at_destination().is_some_and(|switch| switch.stage == Stage::Serving) =>
         {
             return print_outcome(
                 parsed,
@@ -99,11 +99,11 @@ pub(super) async fn switch(
                 "The switch is finished: this cluster takes the writes.\n",
             );
         }
-        Standing::Idle(serial) => {
+        SwitchStatus::Idle(serial) => {
             return begin(parsed, &mut source, cluster, &sides, &link, serial, topics).await;
         }
-        Standing::Undecided(current) => (current, false),
-        Standing::Decided(current) => (current, true),
+        SwitchStatus::Undecided(current) => (current, false),
+        SwitchStatus::Decided(current) => (current, true),
     };
 
     // The command must name the same link and topics as the switch. After the decision the topics are
@@ -136,7 +136,7 @@ async fn resume(
     }
 
     // The source has stored the name of the reverse link, unless the switch has not reached it yet.
-    let reverse_link = match sides.of_source().filter(|switch| switch.serial == current.serial) {
+    let reverse_link = match sides.at_source().filter(|switch| switch.serial == current.serial) {
         Some(at_source) => at_source.link.clone(),
         None => plan::await_reverse_link(source, sides).await?,
     };
@@ -258,7 +258,7 @@ async fn cancel(
     cluster: &mut Cluster,
     sides: &Sides,
 ) -> Result<i32, Failure> {
-    let serial = match sides.of_destination().map(|switch| (switch.stage, switch.serial)) {
+    let serial = match sides.at_destination().map(|switch| (switch.stage, switch.serial)) {
         Some((Stage::Awaiting | Stage::Cancelled, serial)) => serial,
         Some((Stage::Opening | Stage::Serving, _)) => return Err(too_late()),
         _ => return print_outcome(parsed, "idle", "No switch is under way.\n"),

@@ -13,7 +13,7 @@ use crate::mirrors::{SPREAD_MAX, properties};
 use crate::takeover::check::report::{Findings, Level, Report, list_some};
 use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, GROUP, Scope};
-use vltava_client::admin::transactions::of_producers;
+use vltava_client::admin::transactions::find_by_producer_ids;
 use vltava_client::mirrors::questions::{self, ask_all};
 use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{self, Order, Sides};
@@ -271,8 +271,8 @@ async fn judge_clients(
     }
 
     // The empty list asks for the transactions of all producer ids.
-    let source_producers = of_producers(source, Vec::new()).await?;
-    let destination_producers = of_producers(cluster, Vec::new()).await?;
+    let source_producers = find_by_producer_ids(source, Vec::new()).await?;
+    let destination_producers = find_by_producer_ids(cluster, Vec::new()).await?;
     let mut colliding = Vec::new();
     for (producer_id, (_, at_destination)) in &destination_producers {
         if let Some((_, at_source)) = source_producers.get(producer_id)

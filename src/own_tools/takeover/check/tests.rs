@@ -26,7 +26,7 @@ fn cluster(release: &str) -> Facts {
         apis: BTreeMap::from([("broker 1".to_owned(), apis.collect())]),
         layout: Some(Layout {
             voters: (1..=3).map(|id| (id, true)).collect(),
-            ..Layout::of(&["", "", ""], &[&[1, 2, 3]])
+            ..Layout::for_tests(&["", "", ""], &[&[1, 2, 3]])
         }),
         ..Facts::default()
     }

@@ -13,7 +13,7 @@ use vltava_client::admin::settings::{self, BROKER, TOPIC};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster, problems};
-use vltava_operations::health::{self, Seen};
+use vltava_operations::health::{self, ClusterState};
 use vltava_operations::why::{Answer, Cause, recall};
 use vltava_planner::layout::Partition;
 use vltava_protocol::clock::Clock;
@@ -49,7 +49,7 @@ type Ends = BTreeMap<TopicPartition, Offset>;
 /// Answers `why isr` for a topic, or for one partition. If replicas are out of sync, it reads their
 /// end offsets twice, to see whether they catch up.
 pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<Answer, Failure> {
-    let seen = health::look(cluster).await?;
+    let seen = health::read_metadata(cluster).await?;
     let layout = layout_of(&seen);
     let mut partitions: Vec<_> =
         layout.partitions.iter().filter(|(place, _)| place.topic == subject).collect();
@@ -167,14 +167,14 @@ async fn read_problems(
         partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
         ..Default::default()
     };
-    let mut reported = problems::of_brokers(cluster, vec![topic]).await?;
+    let mut reported = problems::broker_problems(cluster, vec![topic]).await?;
     reported.retain(|problem| {
         partitions.iter().any(|(_, partition)| partition.replicas.contains(&problem.node))
     });
     Ok(reported)
 }
 
-fn missing(seen: &Seen, subject: &str) -> Failure {
+fn missing(seen: &ClusterState, subject: &str) -> Failure {
     let unseen = seen.unseen().into_iter().map(|why| format!("; {why}"));
     let scope = if unseen.len() == 0 { "" } else { " that this user sees" };
     Failure::new(format!(
@@ -188,7 +188,7 @@ fn out_of_sync(partition: &Partition) -> impl Iterator<Item = NodeId> {
     partition.replicas.iter().copied().filter(|id| !partition.in_sync.contains(id))
 }
 
-fn is_new(seen: &Seen, place: &TopicPartition, id: NodeId) -> bool {
+fn is_new(seen: &ClusterState, place: &TopicPartition, id: NodeId) -> bool {
     let adding = seen.adding.get(&(place.topic.clone(), place.partition));
     adding.is_some_and(|adding| adding.contains(&id))
 }
@@ -238,7 +238,7 @@ pub(in crate::why) async fn leader(
     subject: &str,
 ) -> Result<Answer, Failure> {
     let place = place(subject)?;
-    let seen = health::look(cluster).await?;
+    let seen = health::read_metadata(cluster).await?;
     let layout = layout_of(&seen);
     let partition = layout.partitions.get(&place).ok_or_else(|| missing(&seen, subject))?;
 

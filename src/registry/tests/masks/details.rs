@@ -9,8 +9,8 @@ use vltava_schemas::masking::{Approval, Pseudonyms};
 const KEY: [u8; 32] = [7; 32];
 
 fn rig(listed: &[&str]) -> Rig {
-    let values =
-        Approval::Paths(listed.iter().map(|path| format!("value.{path}")).collect()).of("value");
+    let values = Approval::Paths(listed.iter().map(|path| format!("value.{path}")).collect())
+        .for_field("value");
     let details =
         Details { pseudonyms: vec![("PII".to_owned(), KEY)], values, ..Details::default() };
     Rig { details: Some(details), ..Rig::new() }

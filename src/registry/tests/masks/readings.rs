@@ -94,7 +94,7 @@ fn every_header_with_an_id_counts() {
     let [first, last] =
         [["s!", "a"], ["a", "s"]].map(|it| framed(rig.add("t-value", &person(&it)), b""));
     let objects =
-        |earlier| rig.with(|it| it.header_objects(earlier, &last, b"\x02x\x02a", b"\x02x\x00"));
+        |earlier| rig.with(|it| it.header_conflicts(earlier, &last, b"\x02x\x02a", b"\x02x\x00"));
     assert!(objects(&first) && !objects(&last));
 }
 

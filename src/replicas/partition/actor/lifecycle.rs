@@ -144,7 +144,7 @@ impl Handler<Rest> for PartitionActor {
             State::Open(log) if log.is_blank() && !is_used => {
                 (self.spec.closed)(&self.spec.replica, &log);
                 self.spec.replica.set_open(false);
-                log.let_go();
+                log.drop_blank();
             }
             other => self.state = other,
         }

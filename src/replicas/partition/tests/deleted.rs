@@ -39,7 +39,7 @@ fn records_are_deleted_when_no_live_follower_has_them() {
         assert_eq!(replica.until_deleted(5, within(0), |_| false).await, Ok(5), "it is down");
         let follower = replica.clone();
         let fetching = actix::spawn(async move {
-            until(|| follower.awaits_fetch_of(2)).await;
+            until(|| follower.awaits_fetch_from(2)).await;
             follower_begins_at(&follower, 5);
         });
         assert_eq!(replica.until_deleted(5, within(60_000), |_| true).await, Ok(5));

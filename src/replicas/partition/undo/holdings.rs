@@ -17,10 +17,13 @@ use crate::partition::table::PartitionTable;
 use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::partition_metadata;
-use vltava_log::undo::{self as files, Folder, Front};
+use vltava_log::undo::{self as files, DeletedPrefix, Folder};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{Millis, Offset, is_internal_topic};
-use vltava_protocol::undo::{Act, Cause, Change, Held, Holdings, How, Note, Topic, Unnoted, Whole};
+use vltava_protocol::undo::{
+    Cause, Change, DestructiveChange, Holdings, How, Topic, UndoFolder, UndoManifest, Unnoted,
+    Whole,
+};
 
 /// The most notes of a coordinator in one partition.
 const NOTES_MAX: usize = 4_096;
@@ -82,13 +85,13 @@ pub async fn holdings(
     holdings
 }
 
-fn deletes_topic(act: &Act, topic: &str) -> bool {
+fn deletes_topic(act: &DestructiveChange, topic: &str) -> bool {
     matches!(&act.change, Change::Topic(deleted) if deleted.name == topic)
 }
 
 /// The part of [`Holdings`] that comes from one log directory.
 struct DirContents {
-    held: Vec<Held>,
+    held: Vec<UndoFolder>,
     unnoted: Vec<Unnoted>,
     traces: Vec<String>,
 }
@@ -151,7 +154,7 @@ async fn read_log_dir(
 }
 
 /// The existing topics that have folders, that keep nothing, or that the question names.
-fn topics(image: &Image, held: &[Held], traced: Option<&str>) -> Vec<Topic> {
+fn topics(image: &Image, held: &[UndoFolder], traced: Option<&str>) -> Vec<Topic> {
     let mut names: Vec<_> =
         held.iter().map(|held| held.note.topic.as_str()).chain(traced).collect();
     let without_undo = image
@@ -171,8 +174,8 @@ fn topics(image: &Image, held: &[Held], traced: Option<&str>) -> Vec<Topic> {
 
 /// Adds a folder to `holdings`. Notes on transactions go into a list of their own, because the
 /// tools of 0.2.0 cannot read a list of folders that has them.
-fn add_folder(holdings: &mut Holdings, held: Held) {
-    let Note { topic, since, cause, kept_from, .. } = &held.note;
+fn add_folder(holdings: &mut Holdings, held: UndoFolder) {
+    let UndoManifest { topic, since, cause, kept_from, .. } = &held.note;
     if is_internal_topic(topic) {
         holdings.notes_from = holdings.notes_from.max(*kept_from);
     }
@@ -191,7 +194,7 @@ fn read_orphan_folders(
     log_dir: usize,
     image: &Image,
     since: Millis,
-) -> io::Result<Vec<Held>> {
+) -> io::Result<Vec<UndoFolder>> {
     let disk = &**logs.files();
     let mut notes = Vec::new();
     // The logs of deleted topics have their note in their own directory.
@@ -222,7 +225,12 @@ fn read_orphan_folders(
 /// Describes the folder of `note`, which lies in the directory `dir` that no replica uses. Only a
 /// whole log can be restored from there, so the records of other notes count as given up. Returns
 /// `None` if their partition is unknown.
-fn describe_orphan(logs: &LogManager, image: &Image, dir: &Path, mut note: Note) -> Option<Held> {
+fn describe_orphan(
+    logs: &LogManager,
+    image: &Image,
+    dir: &Path,
+    mut note: UndoManifest,
+) -> Option<UndoFolder> {
     let first = note.start;
     let (epoch, is_complete) = match note.cause {
         Cause::Topic(Whole { epoch, is_complete, .. }) => {
@@ -239,7 +247,7 @@ fn describe_orphan(logs: &LogManager, image: &Image, dir: &Path, mut note: Note)
         Cause::Offsets(_) | Cause::Transactions(_) => (None, false),
     };
     let given_up = note.start - first;
-    Some(Held { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to: None })
+    Some(UndoFolder { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to: None })
 }
 
 /// Reads the folders of the `replicas` whose logs are open, each with the offsets that it can still
@@ -250,7 +258,7 @@ fn read_replica_folders(
     log_dir: usize,
     replicas: &[Arc<Replica>],
     image: &Image,
-) -> io::Result<Vec<Held>> {
+) -> io::Result<Vec<UndoFolder>> {
     let disk = &**logs.files();
     let mut held = Vec::new();
     for replica in replicas {
@@ -273,7 +281,8 @@ fn read_replica_folders(
             // The note has the offsets that were deleted. Narrow them to those that are still on
             // the disk without a gap. A coordinator's note has no records.
             if !is_internal_topic(&note.topic) {
-                let front = Front::of(disk, &dir, &folders[index..], view.log_start_offset())?;
+                let front =
+                    DeletedPrefix::find(disk, &dir, &folders[index..], view.log_start_offset())?;
                 note.start = front.offsets.start;
                 note.end = front.offsets.end;
                 taken_to = (front.taken_to > note.end).then_some(front.taken_to);
@@ -286,7 +295,7 @@ fn read_replica_folders(
             let is_complete = replica.history().is_complete;
             if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
                 let replicas = partition.replicas.clone();
-                held.push(Held { note, epoch, is_complete, replicas, given_up, taken_to });
+                held.push(UndoFolder { note, epoch, is_complete, replicas, given_up, taken_to });
             }
         }
     }
@@ -315,7 +324,7 @@ pub(in crate::partition) fn note_loss(
     let partition = replica.name.partition;
     let cause = Cause::Offsets(Vec::new());
     let kept_from = Some(now + 1);
-    let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
+    let note = UndoManifest { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     if let Err(error) = files::add_folder(&**logs.files(), dir, &mut Vec::new(), note) {
         tracing::warn!(partition = %replica.name, %error, "cannot record on the disk that this coordinator's earlier notes for `vltava undo` \
              may be missing");
@@ -340,7 +349,8 @@ pub fn keep_note(
 
     // A series is the notes on the same group and partitions, as from an application that keeps
     // seeking. It must not crowd out all other notes.
-    let is_alike = |note: &Note| series(&cause).is_some() && series(&note.cause) == series(&cause);
+    let is_alike =
+        |note: &UndoManifest| series(&cause).is_some() && series(&note.cause) == series(&cause);
     let alike =
         Vec::from_iter(recent.iter().filter(|folder| folder.note.as_ref().is_some_and(is_alike)));
     let mut to_remove = None;
@@ -357,7 +367,7 @@ pub fn keep_note(
 
     let topic = replica.name.topic.clone();
     let partition = replica.name.partition;
-    let note = Note { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
+    let note = UndoManifest { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     files::add_folder(disk, &dir, &mut recent, note)?;
     if let Some(folder) = to_remove {
         files::remove(disk, &folder)?;

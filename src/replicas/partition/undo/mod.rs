@@ -37,7 +37,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, TopicPartition};
-use vltava_protocol::undo::{Change, Limits, Note, Whole};
+use vltava_protocol::undo::{Change, Limits, UndoManifest, Whole};
 use vltava_runtime::task;
 
 /// A `file.delete.delay.ms` up to this only lets readers finish, and need not survive a restart.
@@ -79,7 +79,7 @@ impl PartitionManager {
         // count again.
         let mut current = self.limits.clone();
         if window_ms > self.config.undo_window_ms()
-            || image.configs.copies_unlike(&before.configs).any(|key| key.starts_with(UNDO))
+            || image.configs.differing_copies(&before.configs).any(|key| key.starts_with(UNDO))
         {
             current = undo::acts(image, "limits")
                 .filter_map(|(key, act)| match act.change {
@@ -253,8 +253,10 @@ impl Undo {
     pub(super) fn whole_for(&self, replica: &Replica) -> Option<Kept> {
         let source = undo::source(&self.table.image.load(), replica.id.topic_id)
             .filter(|source| source.since.is_none())?;
-        self.logs
-            .whole_of(&TopicPartition::new(source.topic, replica.name.partition), source.topic_id)
+        self.logs.find_deleted_log(
+            &TopicPartition::new(source.topic, replica.name.partition),
+            source.topic_id,
+        )
     }
 
     /// Refuses to begin with an empty log in sync, if a later release has given the topic kept records: the other
@@ -280,7 +282,10 @@ impl Undo {
     /// Returns the note of these records and the description of their log, as long as
     /// [`LogManager::finish_restored`] has not run on it. Returns `None` otherwise, and for a topic
     /// that was not restored. Fails if the replica would lead, and its kept records are gone.
-    pub(super) fn restore(&self, replica: &Replica) -> Result<Option<(Note, Whole)>, Error> {
+    pub(super) fn restore(
+        &self,
+        replica: &Replica,
+    ) -> Result<Option<(UndoManifest, Whole)>, Error> {
         let logs = &self.logs;
         let log_dir = replica.log_dir();
         let name = &replica.name;
@@ -290,7 +295,7 @@ impl Undo {
             self.check_without_source(replica)?;
             return Ok(None);
         };
-        if logs.is_of_another(log_dir, name, id) {
+        if logs.belongs_to_other_topic(log_dir, name, id) {
             self.make_way(replica)?;
         }
 
@@ -318,7 +323,7 @@ impl Undo {
                 logs.restore_whole(&kept, name, id, leads)?;
             } else if let Some((since, from)) = source.since.zip(live_source) {
                 let offsets = from.open_view().map(|view| view.offsets());
-                logs.restore_front(
+                logs.restore_deleted_prefix(
                     (from.log_dir(), &from.name, offsets),
                     since,
                     (log_dir, name),
@@ -331,7 +336,7 @@ impl Undo {
         // later on, an operator may empty the only replica of a partition on purpose.
         let needs_records =
             leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());
-        if needs_records && logs.stray_of(name, id).is_none() && is_missing()? {
+        if needs_records && logs.find_stray(name, id).is_none() && is_missing()? {
             replica.history.lock().lacks_kept = true;
             return Err(Error::Corrupt(format!(
                 "{name} belongs to a restored topic, but the records that were kept for it \
@@ -355,7 +360,7 @@ pub(super) fn committed(table: &PartitionTable, replica: &Replica) -> Vec<i64> {
 
 /// Syncs the log of a deleted topic. Waits for the disk.
 pub(super) fn settle(logs: &LogManager, kept: &Kept, now: Millis) {
-    if let Err(error) = logs.settle(kept, now) {
+    if let Err(error) = logs.check_deleted_log(kept, now) {
         tracing::warn!(folder = %kept.path.display(), %error, "cannot check the log of a deleted topic; will retry");
     }
 }

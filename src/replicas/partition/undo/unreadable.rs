@@ -12,7 +12,7 @@ use vltava_protocol::undo::Limits;
 
 /// Checks the entries that have changed since the image `before`.
 pub(super) fn follow(table: &PartitionTable, before: &Image, image: &Image) {
-    for key in image.configs.copies_unlike(&before.configs) {
+    for key in image.configs.differing_copies(&before.configs) {
         if !is_unreadable(image, key) {
             table.unreadable.lock().remove(key);
         } else if table.unreadable.lock().insert(key.clone()) {

@@ -97,7 +97,7 @@ impl Machine {
         };
 
         // The leader says at which position the log must be after these records.
-        let sent = Sent::of(&data);
+        let sent = Sent::from_response(&data);
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         self.stop_reason.note(data.error_code != 0, "a partition has an error");
         self.stop_reason.note(data.diverging_epoch.epoch >= 0, "the logs diverge");

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use super::{Attempt, principal_and_session_ms};
-use crate::api::authorize::host_of;
+use crate::api::authorize::java_host_address;
 use crate::api::context::Context;
 use vltava_network::ldap::{Lease, Member};
 use vltava_network::sasl::{
@@ -17,7 +17,7 @@ use vltava_protocol::principal::Principal;
 use vltava_protocol::types::{Millis, ScramCredential};
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_security::listener::{ListenerSecurity, Logins};
-use vltava_security::users::UsersOf;
+use vltava_security::users::ClusterUsers;
 
 /// The mechanisms with passwords, in the order in which they are tried.
 pub const WITH_PASSWORDS: [Mechanism; 3] =
@@ -56,8 +56,8 @@ pub struct Grant {
     lease: Option<Lease>,
 }
 
-fn users(context: &Context) -> UsersOf {
-    UsersOf { image: context.image(), now_ms: context.clock.now() }
+fn users(context: &Context) -> ClusterUsers {
+    ClusterUsers { image: context.image(), now_ms: context.clock.now() }
 }
 
 fn refusal(cause: impl Into<String>) -> Failure {
@@ -139,7 +139,7 @@ pub fn report_login(
     (listener, peer): (&Arc<str>, IpAddr),
     outcome: Result<&Principal, &Failure>,
 ) {
-    Attempt { listener, peer: &peer, host: &host_of(peer), mechanism: "HTTP" }
+    Attempt { listener, peer: &peer, host: &java_host_address(peer), mechanism: "HTTP" }
         .report(context, outcome);
 }
 
@@ -172,14 +172,14 @@ async fn check_password(
     logins: &Logins,
     user: &str,
     password: &str,
-    users: &UsersOf,
+    users: &ClusterUsers,
 ) -> Result<(Mechanism, Identity), Failure> {
     let mut last_failure = refusal("the listener does not accept passwords");
     for mechanism in WITH_PASSWORDS {
         let Some(exchange) = logins.server.begin(mechanism) else { continue };
         let login = Login::with_password(mechanism, user.to_owned(), password.to_owned());
         let client = login.begin("").await.map_err(refusal)?;
-        let users = UsersOf { image: users.image.clone(), now_ms: users.now_ms };
+        let users = ClusterUsers { image: users.image.clone(), now_ms: users.now_ms };
         match spawn_blocking(move || run_exchange(client, exchange, &users)).await {
             Ok(Ok(identity)) => return Ok((mechanism, identity)),
             Ok(Err(failure)) => last_failure = failure,
@@ -193,7 +193,7 @@ async fn check_password(
 fn run_exchange(
     mut client: ClientExchange,
     mut server: Exchange,
-    users: &UsersOf,
+    users: &ClusterUsers,
 ) -> Result<Identity, Failure> {
     let mut message = client.first().map_err(refusal)?;
     loop {

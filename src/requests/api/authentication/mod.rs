@@ -34,7 +34,7 @@ use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Authorizer;
 use vltava_security::groups::Membership;
 use vltava_security::listener::{ListenerSecurity, Logins};
-use vltava_security::users::UsersOf;
+use vltava_security::users::ClusterUsers;
 
 /// The lifetime of a session that never expires.
 const ENDLESS: u64 = u64::MAX;
@@ -121,7 +121,7 @@ fn principal_and_session_ms(
     reauth_max_ms: i64,
     now_ms: Millis,
 ) -> (Principal, i64) {
-    let principal = Principal::of(&identity.principal)
+    let principal = Principal::parse(&identity.principal)
         .in_groups(identity.groups.clone())
         .by_token(identity.by_token.is_some());
     let expires_in_ms = identity.expires_at_ms.map_or(0, |expires_at| (expires_at - now_ms).max(1));
@@ -326,7 +326,7 @@ impl Authentication {
     pub(super) async fn step(
         &self,
         message: &[u8],
-        users: &UsersOf,
+        users: &ClusterUsers,
     ) -> Result<(Mechanism, Progress), ErrorCode> {
         let login = self.login.as_ref().ok_or(ErrorCode::IllegalSaslState)?;
         let security = login.security.load_full();

@@ -71,7 +71,7 @@ async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i3
             let id = call.context.node_id;
             let text = format!("asked broker {id} to keep its replica in {}", dir.path);
             call.record_change(
-                Kind::Reassignment.event(text).of_partition(topic, partition).of_node(id),
+                Kind::Reassignment.event(text).with_partition(topic, partition).with_node(id),
             );
             ErrorCode::None
         }

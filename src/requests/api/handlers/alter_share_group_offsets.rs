@@ -65,8 +65,8 @@ pub(crate) async fn handle(
 fn record_resets(call: &Call, group_id: &str, response: &AlterShareGroupOffsetsResponse) {
     for topic in &response.responses {
         for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
-            let event = Kind::Data.event("reset the offsets").of_group(group_id);
-            call.record_change(event.of_partition(&topic.topic_name, partition.partition_index));
+            let event = Kind::Data.event("reset the offsets").with_group(group_id);
+            call.record_change(event.with_partition(&topic.topic_name, partition.partition_index));
         }
     }
 }

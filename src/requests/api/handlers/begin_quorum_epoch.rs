@@ -49,7 +49,7 @@ async fn check_request(
         let endpoints = &request.leader_endpoints;
         let on_same_listener = endpoints.iter().find(|endpoint| endpoint.name == quorum.listener());
         if let Some(endpoint) = on_same_listener.or(endpoints.first()) {
-            quorum.hear_address(partition.leader_id, (endpoint.host.clone(), endpoint.port));
+            quorum.cache_address(partition.leader_id, (endpoint.host.clone(), endpoint.port));
         }
     }
 

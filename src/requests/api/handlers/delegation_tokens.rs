@@ -184,9 +184,9 @@ fn involves(token: &DelegationToken, user: &str) -> bool {
 /// Describes `token` for a response of this `version`. `key` is the secret from which its password
 /// is derived.
 fn described(token: &DelegationToken, key: &str, version: i16) -> DescribedDelegationToken {
-    let owner = Principal::of(&token.owner);
-    let requester = (version >= 3).then(|| Principal::of(&token.requester));
-    let renewers = token.renewers.iter().map(|renewer| Principal::of(renewer));
+    let owner = Principal::parse(&token.owner);
+    let requester = (version >= 3).then(|| Principal::parse(&token.requester));
+    let renewers = token.renewers.iter().map(|renewer| Principal::parse(renewer));
     DescribedDelegationToken {
         principal_type: owner.kind().to_owned(),
         principal_name: owner.name().to_owned(),

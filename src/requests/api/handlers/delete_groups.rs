@@ -54,7 +54,7 @@ async fn delete(call: &Call, group_id: &str) -> Result<(), ErrorCode> {
     };
 
     if deleted.is_ok() {
-        call.record_change(Kind::Data.event("deleted the group").of_group(group_id));
+        call.record_change(Kind::Data.event("deleted the group").with_group(group_id));
     } else if !states.is_empty() {
         // The group was not deleted. Tell it that the state deletion has ended: members that joined meanwhile wait for
         // that.

@@ -145,7 +145,9 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     // Kafka Streams empties its repartition topics all the time, which would flood the history.
     if offset > start && !replica.name.topic.ends_with("-repartition") {
         let text = format!("deleted the records from offset {start} to {}", offset - 1);
-        call.record_change(Kind::Data.event(text).of_partition(&replica.name.topic, id.partition));
+        call.record_change(
+            Kind::Data.event(text).with_partition(&replica.name.topic, id.partition),
+        );
     }
     Ok((replica, offset))
 }

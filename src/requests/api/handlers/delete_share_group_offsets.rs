@@ -54,8 +54,8 @@ pub(crate) async fn handle(
             call.record_change(
                 Kind::Data
                     .event("deleted the offsets")
-                    .of_group(&group_id)
-                    .of_topic(&topic.topic_name),
+                    .with_group(&group_id)
+                    .with_topic(&topic.topic_name),
             );
         }
         response.responses.extend(denied);

@@ -122,7 +122,7 @@ fn membership(call: &Call) -> Report {
     let mut voters = Vec::new();
     if call.session.kind == ListenerKind::Controller {
         for voter in quorum.voters().iter() {
-            let Some(endpoint) = voter.at(quorum.listener()) else { continue };
+            let Some(endpoint) = voter.endpoint_for(quorum.listener()) else { continue };
             let key = voter.key;
             voters.push(format!(
                 "{}@{}:{}",
@@ -139,7 +139,8 @@ fn membership(call: &Call) -> Report {
         stage: call.context.stage.lock().clone(),
         has_leader: quorum.hears_leader(),
         is_joining: quorum.is_joining(),
-        is_disputed: quorum.stranger().is_some() && call.context.image.load().topics.is_empty(),
+        is_disputed: quorum.foreign_node_problem().is_some()
+            && call.context.image.load().topics.is_empty(),
         voters: voters.join(","),
     }
 }

@@ -25,7 +25,7 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
-use vltava_protocol::mirrors::is_of_mirrors;
+use vltava_protocol::mirrors::is_mirror_resource;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -50,7 +50,7 @@ pub(crate) async fn handle(
     call: Call,
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
+    if request.resources.iter().any(|resource| is_mirror_resource(resource.resource_type)) {
         return call.context.mirrors.describe(&call, request).await;
     }
 

@@ -43,7 +43,7 @@ pub(crate) async fn handle(
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
     // Questions for the comparison of replicas. One that this release does not know gets an error,
     // or a later release would take this broker for one of Kafka.
-    let question = Question::of(&request).map_err(|_| ErrorCode::InvalidRequest)?;
+    let question = Question::from_request(&request).map_err(|_| ErrorCode::InvalidRequest)?;
     if let Some(question) = question
         && let Some(comparer) = &call.context.comparer
     {

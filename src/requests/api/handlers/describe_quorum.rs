@@ -15,7 +15,7 @@ use vltava_controller::handle::ControllerHandle;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::healer::{self, Kind, Line};
-use vltava_protocol::problems::{Code, Problem, Severity, Strands, attach, question};
+use vltava_protocol::problems::{AffectedNodes, Code, Problem, Severity, attach, question};
 use vltava_protocol::types::{METADATA_TOPIC, Millis, NONE, NodeId, host_port};
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::codec::UnknownTags;
@@ -145,7 +145,7 @@ async fn own_report(call: &Call, request_tags: &UnknownTags) -> UnknownTags {
         node_problems = problems::unready(&call.context);
         node_problems.extend(problems::health_check_findings(call, request_tags).await);
     }
-    node_problems.extend(problems::of_quorum(&call.context));
+    node_problems.extend(problems::quorum_problems(&call.context));
 
     let mut tags = UnknownTags::default();
     attach(request_tags, &mut tags, &node_problems);
@@ -158,7 +158,7 @@ async fn own_report(call: &Call, request_tags: &UnknownTags) -> UnknownTags {
 /// Asks the controller `id` for its problems, because tools often cannot reach it. If it does not
 /// answer, that is the problem. The report of Kafka or of an earlier release is empty.
 async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> Option<UnknownTags> {
-    let endpoint = description.voters.get(id)?.at(call.context.quorum.listener())?;
+    let endpoint = description.voters.get(id)?.endpoint_for(call.context.quorum.listener())?;
     let address = host_port(&endpoint.host, endpoint.port);
     let mut request = DescribeQuorumRequest { unknown_tags: question(), ..quorum::request() };
     request.unknown_tags.push(tag::OWN_REPORT, &[]);
@@ -172,7 +172,7 @@ async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> O
     let problem = match why {
         Some(why) => {
             let text = format!("the active controller cannot make a new connection to it: {why}");
-            Problem { strands: Some(Strands::All), ..Code::ConnectionRefused.problem(text) }
+            Problem { strands: Some(AffectedNodes::All), ..Code::ConnectionRefused.problem(text) }
         }
         None => {
             let text = "has not told the active controller of its disk and its certificates";

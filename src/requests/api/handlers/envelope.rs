@@ -98,7 +98,7 @@ pub(in crate::api) fn session(
         // The envelope has no port. It is not needed: nothing is sent to the client from here, and ACLs only use
         // addresses.
         peer: SocketAddr::new(ip, 0),
-        host: authorize::host_of(ip),
+        host: authorize::java_host_address(ip),
         authentication: Authentication::known(principal),
         // The broker's software name and version: the envelope does not carry the client's.
         software: call.session.software.clone(),

@@ -68,7 +68,7 @@ impl Follower {
 
     /// Whether the leader of a partition waits for the next fetch of this follower.
     pub(in crate::api) fn is_awaited(&self, replica: &Replica) -> bool {
-        replica.awaits_fetch_of(self.id)
+        replica.awaits_fetch_from(self.id)
     }
 
     /// Whether this follower is in the partition's in-sync set.
@@ -201,7 +201,7 @@ fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
     let throttled = &settings.config.leader_replication_throttled_replicas;
     // Most topics have no list of throttled replicas.
     let is_throttled = !throttled.is_empty()
-        && quota::names(throttled, replica.name.partition, call.context.node_id);
+        && quota::is_throttled(throttled, replica.name.partition, call.context.node_id);
     is_throttled.then(|| call.context.config.load().leader_replication_throttled_rate())
 }
 

@@ -20,7 +20,7 @@ use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::events::Kind;
 use vltava_protocol::extensions::TABLE_RESOURCE;
-use vltava_protocol::mirrors::is_of_mirrors;
+use vltava_protocol::mirrors::is_mirror_resource;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -41,7 +41,7 @@ pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
+    if request.resources.iter().any(|resource| is_mirror_resource(resource.resource_type)) {
         return call.context.mirrors.alter(&call, request).await;
     }
     if let [resource @ AlterConfigsResource { resource_type: TABLE_RESOURCE, .. }] =
@@ -157,7 +157,7 @@ fn change_levels(call: &Call, resource: &AlterConfigsResource) {
             "set the log level of {name} on node {id} to {}",
             level.as_deref().unwrap_or("its default")
         );
-        call.record_change(Kind::Setting.event(text).of_node(id));
+        call.record_change(Kind::Setting.event(text).with_node(id));
     }
 }
 

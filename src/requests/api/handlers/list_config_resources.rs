@@ -60,7 +60,7 @@ fn names(image: &Image, kind: ResourceType) -> Vec<String> {
         ResourceType::BROKER | ResourceType::BROKER_LOGGER => {
             image.cluster.brokers.keys().map(ToString::to_string).collect()
         }
-        _ => image.configs.of_kind(kind).map(|(name, _)| name.to_string()).collect(),
+        _ => image.configs.resources(kind).map(|(name, _)| name.to_string()).collect(),
     }
 }
 

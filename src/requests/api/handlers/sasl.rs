@@ -31,7 +31,7 @@ use vltava_protocol::wire::messages::sasl_handshake::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use vltava_security::listener::FAILURE_DELAY_DEFAULT;
-use vltava_security::users::UsersOf;
+use vltava_security::users::ClusterUsers;
 
 /// Handles SaslHandshake, which selects the mechanism.
 pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> {
@@ -128,7 +128,7 @@ async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Pr
     if let Some(wait) = session.authentication.key_wait(message) {
         Box::pin(wait.finish()).await;
     }
-    let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
+    let users = ClusterUsers { image: context.image(), now_ms: context.clock.now() };
     let (mechanism, progress) = session.authentication.step(message, &users).await?;
 
     let principal = session.authentication.with_groups();

@@ -130,7 +130,7 @@ fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit)
         let is_whole = topic.partitions.iter().all(|partition| partition.error_code == 0);
         for partition in &topic.partitions {
             let is_begun = is_whole || (unit == Unit::Partition && partition.error_code == 0);
-            let results = if is_begun { &mut outcome.begun } else { &mut outcome.refused };
+            let results = if is_begun { &mut outcome.initialized } else { &mut outcome.refused };
             results.entry(topic.topic_id).or_default().insert(partition.partition);
         }
     }
@@ -206,7 +206,7 @@ mod tests {
         ];
         let response = InitializeShareGroupStateResponse { results, ..Default::default() };
         let begun = |unit| {
-            let begun = outcome(3, &response, unit).begun.into_iter();
+            let begun = outcome(3, &response, unit).initialized.into_iter();
             begun.map(|(id, partitions)| (id.as_bytes()[0], partitions)).collect::<Vec<_>>()
         };
         assert_eq!(begun(Unit::Topic), [(2, [0].into())]);

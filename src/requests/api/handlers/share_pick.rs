@@ -12,7 +12,7 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::wire::messages::fetch::AbortedTransaction;
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_protocol::wire::records::{Batch, BatchHeader, RecordsError};
-use vltava_share::partition::handle::{AcquireOrder, FetchedBatch, SharePartition};
+use vltava_share::partition::handle::{AcquireLimits, FetchedBatch, SharePartition};
 use vltava_share::partition::selection::{BatchFacts, Selection};
 
 /// Smaller batches are decompressed on the connection's thread.
@@ -35,14 +35,14 @@ pub(in crate::api) fn pick(
     share: &Arc<SharePartition>,
     member: &Member,
     read: &Cleared<&Read>,
-    mut order: AcquireOrder,
+    mut order: AcquireLimits,
 ) -> Result<Picked, Error> {
     let mut aborted = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
     let mut seen: Vec<PlacedBatch> = Vec::new();
     let mut acquired: Vec<AcquiredRecords> = Vec::new();
     let enough = order.records_max.min(share.in_flight_max());
-    let first_undelivered = share.untouched();
+    let first_undelivered = share.first_untouched_offset();
 
     while acquired.is_empty() && seen.len() < BATCHES_MAX {
         // Collect the next portion. Once it has some records, a long run of batches without
@@ -107,7 +107,7 @@ pub(in crate::api) async fn select(
     share: &Arc<SharePartition>,
     member: &Member,
     read: &Cleared<&Read>,
-    order: AcquireOrder,
+    order: AcquireLimits,
     selection: Arc<Selection>,
 ) -> Result<Picked, Error> {
     let mut aborted = Withheld::new(read.aborted_transactions());
@@ -130,7 +130,7 @@ pub(in crate::api) async fn select(
     // they are large.
     let unexamined: Vec<PlacedBatch> = seen
         .iter()
-        .zip(share.unknown(&fetched))
+        .zip(share.needs_inspection(&fetched))
         .filter(|(_, is_unknown)| *is_unknown)
         .map(|(batch, _)| *batch)
         .collect();
@@ -168,7 +168,7 @@ fn examine_batches(
         let batch = Batch::parse(&bytes)
             .map_err(corrupt)?
             .ok_or_else(|| Error::Corrupt("the batch is truncated".to_owned()))?;
-        facts.push(selection.look_at(&batch, clock).map_err(corrupt)?);
+        facts.push(selection.inspect(&batch, clock).map_err(corrupt)?);
     }
     Ok(facts)
 }

@@ -36,7 +36,7 @@ use vltava_protocol::types::{NONE, Offset, TopicIdPartition};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 use vltava_runtime::together::together;
 use vltava_runtime::turns::pause_if_due;
-use vltava_share::partition::handle::{AcquireOrder, SharePartition};
+use vltava_share::partition::handle::{AcquireLimits, SharePartition};
 
 /// The most share partitions that are opened concurrently.
 const AT_ONCE: usize = 64;
@@ -220,7 +220,7 @@ pub(in crate::api) async fn take(
             drop(changes);
             // This member may have used up a wake-up, so another waiting member is woken.
             for share in &shares {
-                share.pass_on(options.watch());
+                share.wake_next_waiter(options.watch());
             }
             return Some(Vec::new());
         }
@@ -287,7 +287,7 @@ fn wake_other_members(
         if (is_full || has_skipped || taken.outcome() != Outcome::Nothing)
             && let Some(share) = attempt.open_share()
         {
-            share.pass_on(options.watch());
+            share.wake_next_waiter(options.watch());
         }
     }
 }
@@ -338,7 +338,7 @@ async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions
         return false;
     }
     let Some(from) = share.next_fetch_offset() else { return false };
-    if from < share.untouched() {
+    if from < share.first_untouched_offset() {
         return false;
     }
 
@@ -436,7 +436,7 @@ async fn acquire_all(
         let taken = match (&attempt.share, attempt.read.take()) {
             (Some(Err(code)), _) => unopened(attempt.id, *code),
             (Some(Ok(share)), Some(read)) if records_left > 0 => {
-                let order = AcquireOrder {
+                let order = AcquireLimits {
                     from: attempt.from.unwrap_or(0),
                     records_max: records_left,
                     batch_size: options.batch_size,
@@ -485,7 +485,7 @@ async fn acquire(
     member: &Member,
     id: TopicIdPartition,
     read: Read,
-    order: AcquireOrder,
+    order: AcquireLimits,
 ) -> (Read, Taken) {
     // Retention has deleted the records. That is no failure: the group continues after them.
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {

@@ -61,7 +61,7 @@ fn record_aborts(call: &Call, response: &WriteTxnMarkersResponse) {
         for topic in &marker.topics {
             for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0) {
                 call.record_change(
-                    event.clone().of_partition(&topic.name, partition.partition_index),
+                    event.clone().with_partition(&topic.name, partition.partition_index),
                 );
             }
         }

@@ -295,7 +295,7 @@ impl Work<'_, '_> {
         {
             let served = if masked == Masked::Same { data } else { &self.value };
             if has_unsafe_id(record, VALUE_HEADER, |id| {
-                self.masker.header_objects(id, last, data, served)
+                self.masker.header_conflicts(id, last, data, served)
             }) {
                 return Masked::Emptied;
             }

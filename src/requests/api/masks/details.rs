@@ -58,7 +58,7 @@ impl Parts {
 
         // The list does not apply within keys that it names as a whole, or that are pseudonyms.
         let key_tag = listed(settings, KEY_TAG).pop();
-        let keys = approval.of("key");
+        let keys = approval.for_field("key");
         let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
 
         let pseudonyms = if tags.is_empty() {
@@ -67,11 +67,11 @@ impl Parts {
             derive_pseudonym_keys(context, settings, &tags).await?
         };
         Ok(Self {
-            fields: Details { pseudonyms, keys, values: approval.of("value") },
+            fields: Details { pseudonyms, keys, values: approval.for_field("value") },
             key_tag: tags.iter().position(|tag| Some(*tag) == key_tag),
             marks_withheld: false,
             are_keys_numbers: listed(settings, KEY_TYPE) == ["long"],
-            headers: approval.of("header"),
+            headers: approval.for_field("header"),
         })
     }
 

@@ -27,7 +27,7 @@ pub type Doubt = (TopicIdPartition, (LeaderEpoch, Offset));
 
 impl Doubts {
     /// The doubts of the broker that `context` belongs to.
-    pub fn of(context: &Context) -> &Self {
+    pub fn in_context(context: &Context) -> &Self {
         &context.schemas.doubts
     }
 
@@ -90,7 +90,7 @@ impl Source {
     pub(super) fn ends(&self, context: &Context, id: TopicIdPartition) -> Ends {
         // In another leader epoch the same offsets may have other records.
         let epoch = context.partitions.get(&id).map(|replica| replica.leader_epoch());
-        let settled = Doubts::of(context).settled.lock().get(&id).copied();
+        let settled = Doubts::in_context(context).settled.lock().get(&id).copied();
         let settled = match settled {
             Some((settled_epoch, offset)) if Some(settled_epoch) == epoch => offset,
             _ => 0,
@@ -122,7 +122,7 @@ impl Source {
     /// Has the mirror's sync ask the source for new schemas soon.
     pub(super) fn ask(&self, context: &Context, id: TopicIdPartition) {
         if self.is_synced {
-            Doubts::of(context).asked.lock().insert(id);
+            Doubts::in_context(context).asked.lock().insert(id);
         }
     }
 }

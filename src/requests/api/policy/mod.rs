@@ -126,7 +126,7 @@ impl Policy {
     ///
     /// # Errors
     /// The URL or the trust store cannot be used.
-    pub fn of(config: &Config, clock: &Clock) -> Result<Option<Arc<Self>>, String> {
+    pub fn from_config(config: &Config, clock: &Clock) -> Result<Option<Arc<Self>>, String> {
         if !config.has_opa() {
             return Ok(None);
         }
@@ -364,7 +364,7 @@ impl Policy {
         let counts = &self.counts;
         let state = self.state.lock();
         let sample = |(result, count): (&str, &AtomicU64)| {
-            Sample::of("result", result, count.load(Ordering::Relaxed) as f64)
+            Sample::labelled("result", result, count.load(Ordering::Relaxed) as f64)
         };
 
         let decisions = [

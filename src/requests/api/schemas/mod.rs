@@ -122,7 +122,7 @@ impl Store {
             appended: Notify::new(),
             jobs,
             queue: Mutex::new(queue),
-            budget: Budget::of_this_process(),
+            budget: Budget::for_this_process(),
             changes: Pool::new(1, JOBS_MAX),
             writer: Workers::default(),
             route,

@@ -101,7 +101,7 @@ impl History {
             write::StateBatch {
                 first_offset,
                 last_offset: first_offset + dice.below(5) as Offset,
-                delivery_state: *dice.one(&[0, 2, 4]),
+                delivery_state: *dice.choose(&[0, 2, 4]),
                 delivery_count: dice.below(4) as i16,
                 ..Default::default()
             }
@@ -137,7 +137,7 @@ impl History {
     }
 
     fn step(&mut self) {
-        let group_id: Arc<str> = (*self.dice.one(&["g", "h"])).into();
+        let group_id: Arc<str> = (*self.dice.choose(&["g", "h"])).into();
         let partition = self.dice.below(3) as i32;
         let of = SharePartition { topic_id: TOPIC, partition, group_id };
         match self.dice.below(40) {

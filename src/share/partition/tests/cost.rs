@@ -1,7 +1,7 @@
 //! Tests that a share partition's cost depends on its unfinished records, not on all records.
 
 use super::super::machine::Machine;
-use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use super::super::request::{AcknowledgementBatch, AcquireLimits, FetchedBatch};
 use super::super::rule::Committed;
 use super::super::runs::Span;
 use super::super::settings::DeliverySettings;
@@ -17,7 +17,7 @@ fn records_that_are_done_cost_nothing() {
         let member = format!("member {round}");
         let from = machine.next_fetch_offset(&settings).expect("there is room");
         let fetched = [FetchedBatch { base: from, last: from + BATCH - 1, is_aborted: false }];
-        let order = AcquireOrder { from, records_max: 500, batch_size: 500, is_strict: false };
+        let order = AcquireLimits { from, records_max: 500, batch_size: 500, is_strict: false };
         let rule = Committed(&fetched);
         let acquired = machine.acquire(&member, &fetched, &order, &rule, round, &settings);
         assert_eq!(acquired.len(), 1, "a batch is one range");

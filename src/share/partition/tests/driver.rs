@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::super::dependencies::{DeadLetters, Dependencies, WriteLetters};
-use super::super::handle::{AcknowledgementBatch, AcquireOrder, FetchedBatch, SharePartition};
+use super::super::handle::{AcknowledgementBatch, AcquireLimits, FetchedBatch, SharePartition};
 use super::super::machine::DeadLetter;
 use super::super::opening::open;
 use super::super::runs::{Cause, Span};
@@ -128,7 +128,7 @@ fn acquire(partition: &Arc<SharePartition>, member: &str) -> Vec<AcquiredRecords
     let Some(from) = partition.next_fetch_offset() else { return Vec::new() };
     let base = from - from % 10;
     let fetched = [FetchedBatch { base, last: base + 9, is_aborted: false }];
-    let order = AcquireOrder { from, records_max: 500, batch_size: 500, is_strict: false };
+    let order = AcquireLimits { from, records_max: 500, batch_size: 500, is_strict: false };
     partition.acquire(member, &fetched, &order)
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::machine::{DeadLetter, Machine};
-use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use super::super::request::{AcknowledgementBatch, AcquireLimits, FetchedBatch};
 use super::super::rule::{Committed, Rule, Verdict};
 use super::super::runs::Span;
 use super::super::settings::DeliverySettings;
@@ -150,7 +150,7 @@ impl World {
         let count = 1 + self.dice.below(4);
         let read = self.log.iter().filter(|batch| batch.last >= from.max(self.log_start));
         let fetched: Vec<_> = read.take(count).copied().collect();
-        let order = AcquireOrder {
+        let order = AcquireLimits {
             from,
             records_max: 1 + self.dice.below(30),
             batch_size: 1 + self.dice.below(20),
@@ -262,7 +262,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        let member = *self.dice.one(&MEMBERS);
+        let member = *self.dice.choose(&MEMBERS);
         match self.dice.below(100) {
             0..40 => self.fetch(member),
             40..65 => self.acknowledge(member, false),

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use goldenscript::{ArgumentConsumer, Command, Runner};
 
 use super::super::machine::{DeadLetter, Machine};
-use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
+use super::super::request::{AcknowledgementBatch, AcquireLimits, FetchedBatch};
 use super::super::rule::Committed;
 use super::super::runs::{Run, Span, State};
 use super::super::settings::DeliverySettings;
@@ -78,7 +78,7 @@ impl Script {
             fetched.push(FetchedBatch { base, last, is_aborted });
         }
         let next = self.machine.next_fetch_offset(&self.settings);
-        let order = AcquireOrder {
+        let order = AcquireLimits {
             from: number(args, "from", next.unwrap_or(-1))?,
             records_max: number(args, "max", 500)?,
             batch_size: number(args, "size", 500)?,

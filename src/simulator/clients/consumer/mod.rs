@@ -132,7 +132,7 @@ impl Member {
     /// refuse those commits if another member has taken over.
     async fn stay_away(&mut self) {
         // A stall is listed twice to make it twice as likely.
-        let (event, verb) = *self.client.random.one(&[
+        let (event, verb) = *self.client.random.choose(&[
             (Event::MemberStall, "stalls"),
             (Event::MemberStall, "stalls"),
             (Event::MemberLeave, "leaves"),

@@ -230,7 +230,7 @@ async fn begin_transaction(
     let mut batch = BatchBuilder::new().producer(producer.0, producer.1, 0).transactional(true);
     batch.append(1_000, None, Some(b"in a transaction"));
     let offset = transactions::write(&mut writer, name, batch.build()).await.ok()?;
-    let most_ms = *client.random.one(&[1, 20, 200]);
+    let most_ms = *client.random.choose(&[1, 20, 200]);
     let ending = task::spawn(async move {
         writer.pause_up_to(most_ms).await;
         let request = transactions::end_request(&writer, producer, true);

@@ -35,7 +35,7 @@ pub(super) async fn repeat(client: &mut Client, name: &str) {
         let survey = Survey::take(tool, None).await?;
         let entries = survey.entries();
         let Ok(entry) = Entry::find(&entries, name) else { return Ok(Vec::new()) };
-        Plan::of(tool, &survey, entry, &Names::default()).await?.execute(tool).await
+        Plan::for_entry(tool, &survey, entry, &Names::default()).await?.execute(tool).await
     };
     client.shared.event_log.note(format!("second undo of {name}: {:?}", repeated.await));
 }
@@ -52,7 +52,7 @@ async fn run_command(tool: &mut Cluster, name: &str, what: &str) -> Result<bool,
     });
     let Some(entry) = entry else { return Ok(false) };
 
-    let plan = Plan::of(tool, &survey, entry, &Names::default()).await?;
+    let plan = Plan::for_entry(tool, &survey, entry, &Names::default()).await?;
     if plan.doubts.is_empty() {
         plan.execute(tool).await?;
     }

@@ -80,7 +80,8 @@ struct Key {
 
 impl Key {
     fn parse(&self, text: &str) -> Result<Value, String> {
-        let is_built_in = self.name.ends_with(".callback.handler.class") && msk::is_amazons(text);
+        let is_built_in =
+            self.name.ends_with(".callback.handler.class") && msk::is_amazon_class(text);
         let kind = if is_built_in { Kind::String } else { self.kind };
         parse_value(self.name, kind, self.validator, text)
     }

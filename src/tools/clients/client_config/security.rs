@@ -17,7 +17,7 @@ use vltava_config::{SecurityProtocol, java_switch, parse_value};
 use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
 use vltava_objects::object_store::{Identity, msk};
-use vltava_security::listener::names_of_all;
+use vltava_security::listener::mechanism_names;
 
 /// The settings that Kafka's clients do not have.
 pub(super) const OWN: [&str; 2] = [sasl::ALLOWED_URLS, "ssl.crl.location"];
@@ -97,7 +97,7 @@ pub(super) fn load(
     } else if protocol.has_sasl() {
         let name = setting("sasl.mechanism").unwrap_or_default();
         let mechanism = Mechanism::from_name(&name).ok_or_else(|| {
-            format!("sasl.mechanism: there is no {name}; there are {}", names_of_all())
+            format!("sasl.mechanism: there is no {name}; there are {}", mechanism_names())
         })?;
         // In Java these three are system properties, and no settings of a client.
         let login_setting = |_: Mechanism, key: &str| match key {

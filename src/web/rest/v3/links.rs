@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
-use vltava_network::http::{Held, Share};
+use vltava_network::http::{Reservation, Share};
 use vltava_protocol::types::{NodeId, PartitionId};
 use vltava_schemas::catalog::escaped;
 
@@ -110,11 +110,11 @@ pub(super) struct List {
     /// The response so far, without its closing brackets.
     json: Vec<u8>,
     /// The memory reserved for `json`.
-    room: Held,
+    room: Reservation,
 }
 
 impl List {
-    fn new(kind: &str, url: &str, room: Held) -> Self {
+    fn new(kind: &str, url: &str, room: Reservation) -> Self {
         let metadata = json!({"self": url, "next": null});
         let json = format!(r#"{{"kind":"{kind}List","metadata":{metadata},"data":["#).into_bytes();
         Self { json, room }

@@ -28,7 +28,7 @@ use crate::rest::payload::{BASE64, Embedded, Encoder, EncodingMemory};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
-use vltava_network::http::{Held, Job, Share, Upload, check_start, make_room};
+use vltava_network::http::{Job, Reservation, Share, Upload, check_start, make_room};
 use vltava_protocol::types::{Millis, PartitionId};
 use vltava_requests::api::schemas::Caller;
 use vltava_runtime::task;
@@ -170,7 +170,7 @@ struct Group {
     /// The JSON of each record.
     objects: Vec<Vec<u8>>,
     /// The memory reserved for `objects`.
-    room: Held,
+    room: Reservation,
     /// How the stream has ended after these records, if it has.
     end: Option<Result<(), Failure>>,
 }

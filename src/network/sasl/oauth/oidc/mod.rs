@@ -231,7 +231,7 @@ impl Provider {
             endpoints.takes_secret_in_form,
             fields.first()
         );
-        let credential = Fingerprint::of(&[&route, secret.as_deref().unwrap_or_default()]);
+        let credential = Fingerprint::new(&[&route, secret.as_deref().unwrap_or_default()]);
         self.dependency.admit(credential).map_err(NoTokens::Unavailable)?;
 
         let outcome = self.send(endpoints, secret.as_deref(), endpoint, fields, secrets).await;

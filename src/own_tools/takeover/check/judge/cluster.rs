@@ -115,7 +115,7 @@ fn check_remote_storage(config: &Config, findings: &mut Findings) {
         let next = "correct it, or do without tiered storage under Kafka first: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
     }
-    if let Err(why) = MetadataSettings::of(config) {
+    if let Err(why) = MetadataSettings::from_config(config) {
         let next = "correct it, or the broker does not start: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote log metadata", why, next);
     }

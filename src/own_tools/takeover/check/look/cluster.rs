@@ -143,7 +143,11 @@ impl Facts {
 
 /// The dynamic settings of each topic, group or broker.
 fn settings_by_name(image: &Image, kind: ResourceType) -> BTreeMap<String, Settings> {
-    image.configs.of_kind(kind).map(|(name, map)| (name.to_string(), (**map).clone())).collect_map()
+    image
+        .configs
+        .resources(kind)
+        .map(|(name, map)| (name.to_string(), (**map).clone()))
+        .collect_map()
 }
 
 /// Whether a node with these settings applies ACLs for groups and roles.
@@ -205,7 +209,7 @@ pub(crate) async fn visit(
     }
 
     if has_answered {
-        match health::look(&mut cluster).await {
+        match health::read_metadata(&mut cluster).await {
             Ok(seen) => facts.layout = Some(layout_of(&seen)),
             Err(error) => facts.note("the replicas", Err(error)),
         }
@@ -372,7 +376,7 @@ async fn ask_versions(
 /// Collects the cluster's facts from its brokers: versions, directories, and the settings of brokers,
 /// topics and groups. Fails if none answers; refused requests are noted as unknown.
 pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), ClientError> {
-    let mut metadata = admin::topics::whole(cluster).await?;
+    let mut metadata = admin::topics::metadata_with_hidden(cluster).await?;
 
     // The hidden topics are those that this user may not describe.
     let hidden =

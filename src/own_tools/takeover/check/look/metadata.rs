@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use super::disks::segments;
 use vltava_log::files::disk::Disk;
 use vltava_log::names;
-use vltava_log::scan::{Bad, Scanner};
+use vltava_log::scan::{ScanError, Scanner};
 use vltava_metadata::image::Provenance;
 use vltava_metadata::loader::Loader;
-use vltava_metadata::records::each_record;
+use vltava_metadata::records::for_each_record;
 use vltava_metadata::{Image, snapshot};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, Offset};
@@ -99,17 +99,15 @@ fn replay_segment(
             Ok(Some(entry)) => entry,
             Ok(None) => return Ok(()),
             // An incomplete batch at the end of the last segment is still being written by the node.
-            Err(Bad::Short) if is_last => return Ok(()),
+            Err(ScanError::Short) if is_last => return Ok(()),
             Err(bad) => return Err(corrupt(path, &bad)),
         };
 
         let batch = scanner.batch(&entry).map_err(|bad| corrupt(path, &bad))?;
         batch.check_crc().map_err(|error| corrupt(path, &error))?;
-        each_record(
-            &batch,
-            BATCH_BYTES_MAX,
-            |offset, record| if offset < from { Ok(()) } else { apply(record) },
-        )
+        for_each_record(&batch, BATCH_BYTES_MAX, |offset, record| {
+            if offset < from { Ok(()) } else { apply(record) }
+        })
         .map_err(|error| corrupt(path, &error))?;
     }
 }

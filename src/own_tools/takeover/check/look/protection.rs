@@ -61,9 +61,11 @@ fn problems_of_keys(config: &Config) -> Vec<String> {
         "" => Vec::new(),
         _ if !config.is_broker() => KeyFile::open(Path::new(path)).err().into_iter().collect(),
         _ => match key_file::open(path, || Ok(config.originals().clone())) {
-            Ok(file) => {
-                MasterKeys::of(file).wrapped().iter().filter_map(WrappedKey::problem_line).collect()
-            }
+            Ok(file) => MasterKeys::new(file)
+                .wrapped()
+                .iter()
+                .filter_map(WrappedKey::problem_line)
+                .collect(),
             Err(why) => vec![why],
         },
     }

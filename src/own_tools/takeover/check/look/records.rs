@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::disks::Dir;
 use vltava_log::files::disk::Disk;
-use vltava_log::scan::{Bad, Scanner};
+use vltava_log::scan::{ScanError, Scanner};
 use vltava_log::{names, old_format};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::RecordsError;
@@ -117,13 +117,13 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
     };
 
     match bad {
-        Bad::Io(error) => return Err(error),
+        ScanError::Io(error) => return Err(error),
         // The scanner takes a record of format 0 or 1 for damage.
         _ if old_format::is_record(&*file, position, end)? => {
             records.old.push((segment.at.clone(), segment.path.clone()))
         }
         // The active segment may end with a half-written batch, or with the zeros of `preallocate`.
-        Bad::Short | Bad::Records(RecordsError::Length(0)) if segment.is_last => {}
+        ScanError::Short | ScanError::Records(RecordsError::Length(0)) if segment.is_last => {}
         bad => {
             records.damaged.push(format!("{} at byte {position}: {bad}", segment.path.display()))
         }
