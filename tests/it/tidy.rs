@@ -342,3 +342,80 @@ fn functions_fit_a_screen() {
     }
     report("functions", &complaints);
 }
+
+/// Splits `text`, which must begin with `(`, into what the parentheses enclose and what follows.
+fn split_parentheses(text: &str) -> Option<(&str, &str)> {
+    let text = text.strip_prefix('(')?;
+    let mut depth = 0;
+    for (at, character) in text.char_indices() {
+        match character {
+            '(' => depth += 1,
+            ')' if depth == 0 => return Some((&text[..at], &text[at + 1..])),
+            ')' => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Whether `code` begins with a statement that binds or assigns several names at once, to values
+/// that it lists itself. Taking apart a tuple that comes from elsewhere is fine.
+fn begins_with_packed_binding(code: &str) -> bool {
+    let code = code.strip_prefix("let ").unwrap_or(code);
+    let Some((names, rest)) = split_parentheses(code) else { return false };
+    let Some((annotation, value)) = rest.split_once('=') else { return false };
+    // Not a parameter, whose type may be followed by the `=` of the function's first statement.
+    let is_type = annotation.starts_with(": (") && annotation.trim_end().ends_with(')');
+    let is_binding = annotation == " " || is_type;
+    if !is_binding || !names.contains(',') {
+        return false;
+    }
+
+    // `let (Some(a), Some(b)) = (x, y) else` tests two values at once. No `;` follows its tuple.
+    let value = value.trim_start();
+    let is_tuple = split_parentheses(value).is_some_and(|(_, rest)| rest.starts_with(';'));
+    is_tuple || value.starts_with("Default::default();")
+}
+
+#[test]
+fn packed_bindings_are_told_from_other_tuples() {
+    let packed = [
+        "let (a, b) = (x, y);",
+        "let (mut a, b): (u8, u8) = (f(x), 0);",
+        "let (a, b) =\n    (x, |y| {\n z;\n });",
+        "let (a, b) = Default::default();",
+        "(self.a, *b) = (x, y);",
+    ];
+    for code in packed {
+        assert!(begins_with_packed_binding(code), "{code}");
+    }
+
+    let ordinary = [
+        "let (a, b) = pair;",
+        "let (a, b) = (x, y).into();",
+        "let (Some(a), Some(b)) = (x, y) else { return };",
+        "(a, b) => (x, y),",
+        "(a, b) == (x, y);",
+        "(a, b): (u8, u8),\n) {\n let pair = (a, b);",
+    ];
+    for code in ordinary {
+        assert!(!begins_with_packed_binding(code), "{code}");
+    }
+}
+
+/// A reader would have to pair each name with its value by counting. Clippy has no such lint.
+#[test]
+fn a_statement_binds_one_name() {
+    let mut complaints = Vec::new();
+    for (path, text) in sources_in(&["src", "tests", "bench"]) {
+        let mut line_start = 0;
+        for (number, line) in (1..).zip(text.split_inclusive('\n')) {
+            let code = text[line_start..].trim_start_matches(' ');
+            if begins_with_packed_binding(code) {
+                complaints.push(format!("{}:{number}", path.display()));
+            }
+            line_start += line.len();
+        }
+    }
+    report("packed bindings; give each name its own statement", &complaints);
+}
