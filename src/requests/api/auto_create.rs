@@ -71,8 +71,10 @@ async fn create_by(
     let topics = valid.iter().map(|name| new_topic(&config, name)).collect();
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
-    // Topics that break the operator's rules for topics may be taken out of the request here.
+    // Take the topics that break the operator's rules out of the request. Their errors are merged
+    // with the controller's results below.
     let refused_by_rules = topic_rules::refuse_topics(context, &mut request).await;
+    // The version and the deadline under which the controller handles the request.
     let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
     let response = tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
         .await
@@ -87,7 +89,7 @@ async fn create_by(
             }
         }
     } else {
-        // The controller has not answered. After this error the client asks again.
+        // The controller has not answered. UNKNOWN_TOPIC_OR_PARTITION makes the client ask again.
         errors.extend(valid.iter().map(|name| (name.clone(), ErrorCode::UnknownTopicOrPartition)));
     }
 

@@ -296,6 +296,7 @@ impl Clients {
             let mut topics = usage.topics.lock();
             let before = topics.len();
             topics.retain(|id, _| image.topics.by_id(*id).is_some());
+            // `uses` counts the pairs of a client and a topic in the whole table.
             self.uses.fetch_sub(before - topics.len(), Relaxed);
 
             if let Some(topic) = topic {
@@ -303,6 +304,7 @@ impl Clients {
                     clients.push(usage.snapshot(identity, *last_uses));
                 }
             } else {
+                // The times of the last write and the last read exist only for a single topic.
                 let no_last_uses = [None; 2];
                 let client = usage.snapshot(identity, no_last_uses);
                 if client.requests > 0 {

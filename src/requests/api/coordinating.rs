@@ -37,6 +37,7 @@ impl Context {
     /// could be elected from outside the in-sync set. Otherwise the result is `true`.
     async fn is_confirmed(&self, id: &TopicIdPartition) -> bool {
         let image = self.image();
+        // A partition that the metadata lacks has no eligible leader replicas either.
         let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) else {
             return true;
         };
@@ -44,7 +45,8 @@ impl Context {
             return true;
         }
 
-        // The controller accepts a proposal of the in-sync set only from the current leader.
+        // Send an AlterPartition request that changes nothing. The controller accepts it only from
+        // the current leader, so its success is the confirmation.
         let broker_epoch = |node| image.cluster.broker(node).map_or(-1, |broker| broker.epoch);
         let unchanged = Proposal {
             leader_epoch: partition.leader_epoch,

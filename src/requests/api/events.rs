@@ -55,7 +55,9 @@ impl Rights<'_> {
 }
 
 /// Returns the events that match `question` and that the caller may see, oldest first. The answer's
-/// `gaps` explain to the user what may be missing.
+/// `gaps` are sentences that explain to the user what may be missing.
+///
+/// This node first refreshes its copy of the history. `is_current` tells whether that succeeded.
 pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     let history = &call.context.history;
     let mut answer = Answer { is_current: history.refresh(REFRESH_MAX).await, ..Answer::default() };
@@ -74,6 +76,7 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
         // The events of encrypted groups are stored without the group's name.
         lacks_groups |= event.is_private && event.group == HIDDEN;
         if is_wanted(&event, question) {
+            // The sort key: the time, the process that recorded the event, and its sequence number.
             matching.push(((event.time, event.run, event.number), json));
         }
     }
@@ -83,6 +86,7 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     }
 
     // Begin with the latest event, so that an answer that is too large loses the oldest ones.
+    // Events that the caller may not see do not count towards the size.
     matching.sort_unstable();
     let mut bytes = 0;
     for ((time, ..), json) in matching.into_iter().rev() {
@@ -101,8 +105,8 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     }
     answer.events.reverse();
 
-    // Find the nodes whose gaps in the history are reported. That needs the right to describe the
-    // cluster.
+    // Choose the nodes for which the answer lists the periods that the history lacks: all brokers
+    // and controllers, provided that the caller may describe the cluster.
     let mut nodes = BTreeSet::new();
     let [cluster_rights, ..] = &mut rights;
     if !cluster_rights.allow(CLUSTER_NAME, &Kind::Node).await {
@@ -157,12 +161,16 @@ async fn redact(
     if matches!(event.kind, Kind::Condition | Kind::Other(_)) && !sees_cluster {
         return None;
     }
+    // An event without topics is about a group, which was checked above, or about the cluster.
+    // Everybody may see that the history has a gap.
     if event.topics.is_empty() {
         return (has_group || sees_cluster || event.kind == Kind::Gap).then_some(event);
     }
 
     // A decision of the cluster itself, such as an election, is shown even if all its topics are
-    // hidden.
+    // hidden. A changed setting (`change`) does not count as such a decision. If the caller asks
+    // about one topic, the event must be too large to name all its topics (`lacks_topics`), so that
+    // it may concern that topic too.
     let is_cluster_decision =
         sees_cluster && event.class() == Class::Decisions && event.change.is_none();
     let is_shown_without_topics =
@@ -182,6 +190,8 @@ async fn redact(
     if event.topics.is_empty() {
         return (is_shown_without_topics && event.more > 0).then_some(event);
     }
+    // The number of unnamed partitions covers other topics too. So it is left out for a caller who
+    // asks about one topic, or may not see the cluster.
     if question.topic.is_some() || !sees_cluster {
         event.forget_unnamed();
     }

@@ -46,8 +46,9 @@ pub(super) enum Work {
     Change,
 }
 
-/// Classifies a request with this `body`. Returns `None` if it stays on its connection's thread,
-/// and the kind of its work if it may take more than a time slice.
+/// Classifies a request with this `body`. Returns `None` if it stays on its connection's thread.
+/// If it may occupy a thread for long, returns whether it only reads, and so may run twice, or may
+/// change something.
 pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
     use ApiKey::*;
     let is_large = body.remaining() > LARGE_REQUEST_BYTES;
@@ -77,7 +78,8 @@ pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
             is_large.then_some(Work::Reading)
         }
         ElectLeaders => Some(Work::Change),
-        // The other requests for the controller, those between nodes, and all the rest.
+        // Other requests for the controller move if they are large. Those between nodes never do.
+        // All the rest move only if they are huge, and count as changes.
         _ if api.is_forwardable() => is_large.then_some(Work::Change),
         _ if api.is_cluster_action() => None,
         _ => (body.remaining() > HUGE_REQUEST_BYTES).then_some(Work::Change),
@@ -238,12 +240,15 @@ impl LongRequests {
     }
 }
 
-/// Decodes and answers a request. The time spent in polling it counts for the client and its quota.
+/// Decodes and answers a request on a thread for long requests. The time spent in polling it is
+/// added to the client's `usage`, which decides who goes next, and to its quota on request time
+/// (`meter`).
 async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answer {
     let meter = call.meter.clone();
     let is_undecided = call.is_undecided.clone();
     let mut answer: Pending = Box::pin(async move {
         let peer = call.session.peer;
+        // This calls the API's handler, unless a test has injected a fault.
         match injected::serve(row, call, body) {
             Ok(answer) => answer.await,
             Err(why) => {
@@ -267,7 +272,8 @@ async fn run(usage: &Usage, row: &'static Row, call: Call, body: Reader) -> Answ
         usage.add_busy_time(took);
         usage.long_ns.fetch_add(took.as_nanos().try_into().unwrap_or(0), Relaxed);
 
-        // A permission check that has got no answer from the policy server never returns.
+        // A permission check that has got no answer from the policy server never returns. It sets
+        // this flag instead, so that the connection is closed.
         if polled.is_pending() && is_undecided.as_ref().is_some_and(|flag| flag.load(Relaxed)) {
             Poll::Ready(Answer::Close)
         } else {

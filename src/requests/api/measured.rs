@@ -119,6 +119,7 @@ impl Measured {
             if self.is_undecided.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)) {
                 return Poll::Ready(Answer::Close);
             }
+            // Remember when the handler first had to wait.
             self.waited_from.get_or_insert_with(|| moment.now());
             return Poll::Pending;
         };
@@ -131,6 +132,7 @@ impl Measured {
         };
         metrics.requests.answered(self.slot, took);
         #[cfg(feature = "otel")]
+        // If the request is traced for OpenTelemetry, end its span.
         if let Some(asked) = self.asked.take() {
             let errors = match &answer {
                 Answer::Frame(outgoing) | Answer::Last(outgoing) => &outgoing.errors[..],

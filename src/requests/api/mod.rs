@@ -253,6 +253,7 @@ pub fn dispatch(
     }
 
     let (row, version) = find_row(context, session, &frame)?;
+    // The connection's login must allow this API, and the node must be able to serve it.
     admit(context, session, row.key, began)?;
     let api_key = row.key.code();
     let supported = row.key.versions().contains(&version);
@@ -262,6 +263,7 @@ pub fn dispatch(
         return Err(Refusal::Unsupported { api_key, version });
     }
 
+    // Limit the memory that the request's arrays may take when they are decoded.
     let arrays_bytes_max = arrays_bytes_max(context, &frame);
     let mut reader = Reader::within(frame, arrays_bytes_max);
     let header_version = if supported { row.key.request_header_version(version) } else { 1 };
@@ -273,7 +275,9 @@ pub fn dispatch(
     // A point at which tests of debug builds can inject a fault.
     vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
 
-    // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
+    // The meter measures the request's time on this thread. It runs from its creation until
+    // `leave`. That reads the clock for each poll, so it is done only if there is a quota on
+    // request time.
     let mut meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]
     let asked = vltava_observers::traces::begin(|| vltava_observers::traces::Asked {
@@ -296,6 +300,7 @@ pub fn dispatch(
         meter: meter.clone(),
         is_undecided: is_undecided.clone(),
     };
+    // This sets `session.usage`, the client's counters, at the first request after the login.
     context.clients.register_connection(session, row.key);
 
     // The request is answered in one of three ways. Its client may be sent to another broker or

@@ -50,8 +50,8 @@ pub(super) fn redirect_to_successor(
 ) -> Result<Option<Pending>, Refusal> {
     let Some(switch) = switches::moved(&call.context.image.load()) else { return Ok(None) };
 
-    // Some connections stay here: those of listeners that the operator has exempted, and those of
-    // Vltava's own nodes and tools.
+    // Some connections stay here: those of listeners that the operator has exempted, those on which
+    // a broker acts for one of its HTTP clients, and those of Vltava's own nodes and tools.
     let is_kept_listener =
         switch.terms.kept_listeners.iter().any(|name| **name == *call.session.listener);
     if is_kept_listener
@@ -77,6 +77,7 @@ pub(super) fn redirect_to_successor(
                 request,
             ))));
         }
+        // These are served here as usual.
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
@@ -101,6 +102,7 @@ pub(super) fn redirect_to_successor(
 
     let answer = match call.api {
         ApiKey::OffsetForLeaderEpoch => refuse_epochs(call, decode(call, reader.clone())?),
+        // This only borrows the code that builds error responses for the faults of tests.
         _ => injected::refuse_whole(call, reader, code)?,
     };
     // Most clients keep a connection when its node id gets another address, so it is closed for
@@ -234,13 +236,16 @@ async fn relay_metadata(call: Call, link: String, request: MetadataRequest) -> O
     let is_hidden = |topic: &MetadataResponseTopic| {
         topic.name.as_ref().is_some_and(|name| hidden.contains(name))
     };
-    // A client that asks for all topics, or for topics by id, must not learn the hidden names.
+    // A hidden topic is left out for a client that asks for all topics or by id, which must not
+    // learn its name. A client that has named it gets an error below.
     let asks_by_name =
         request.topics.is_some_and(|topics| topics.iter().all(|topic| topic.topic_id.is_zero()));
     response.topics.retain(|topic| asks_by_name || !is_hidden(topic));
 
     for topic in &mut response.topics {
-        // If the link's user may not see the topic, the client asks the other cluster itself.
+        // The client gets a retriable error, and then asks the other cluster itself, in two cases.
+        // The link's user may not see the topic. Or the other cluster redirects its clients too
+        // (`has_moved`), and the leader epochs of its mirrors must not reach them.
         let is_hidden_from_link = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
         let code = if is_hidden(topic) {
             ErrorCode::TopicAuthorizationFailed
@@ -284,8 +289,8 @@ async fn relay_find_coordinator(
     };
     let (mut response, successor) = ask_successor(&call, &link, &request).await?;
 
-    // Give each coordinator the address of the successor's listener. A client that is stuck to its
-    // old coordinator connection needs an error first, to forget that address.
+    // Give each coordinator the address of the successor's listener. A client that still uses the
+    // address of its old coordinator (`is_stuck`) needs an error first, to forget that address.
     for coordinator in &mut response.coordinators {
         let key = std::mem::take(&mut coordinator.key);
         let node_id = coordinator.node_id;

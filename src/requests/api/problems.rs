@@ -73,8 +73,8 @@ pub fn quorum_problems(context: &Context) -> impl Iterator<Item = Problem> {
         .chain(context.quorum.rival_quorum_problem().map(|text| Code::SecondQuorum.problem(text)))
 }
 
-/// The problems that DescribeLogDirs has no field for: all but the failed or full directories of
-/// `log.dirs`.
+/// Lists the node's problems that DescribeLogDirs has no field for: all but the failed or full
+/// directories of `log.dirs`.
 ///
 /// Problems with tiered storage and with keys are listed only here, and not by [`unready`]: an
 /// external service that is down must not take all brokers out of service at once.
@@ -105,8 +105,8 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
         problems.push(problem);
     }
 
-    // The worst problem sets the verdict, so the mildest ones are cut first. `vltava tables` lists
-    // all.
+    // Only the first few problems of Iceberg tables are listed; `vltava tables` has all. The worst
+    // problem decides the node's health, so the mildest kind is sorted to the end, and cut first.
     let mut table_problems = super::tables::problems(context);
     table_problems.sort_by_key(|problem| problem.code == Code::TableRejects);
     problems.extend(table_problems.into_iter().take(NAMED_MAX));
@@ -176,7 +176,8 @@ fn notices(context: &Context) -> Vec<Problem> {
         "records behind a damaged batch are set aside",
     ));
 
-    // A yielding replica gives up its leadership. Such replicas are listed by their cause.
+    // A yielding replica is online but cannot serve, and so gives up its leadership. Such replicas
+    // are listed by their cause.
     let mut yielding: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for replica in context.partitions.all() {
         if replica.status() == Status::Yielding
@@ -314,7 +315,7 @@ fn directory_problem(dir: &LogDir) -> Option<Problem> {
     }
 }
 
-/// The problems of offline logs that do not end by themselves.
+/// Describes the offline logs that need an operator, with one sentence for each cause.
 fn offline_log_problems(context: &Context) -> Vec<String> {
     let mut offline = context.partitions.all();
     offline.retain(|replica| replica.is_offline());

@@ -44,9 +44,12 @@ impl ProducerIds {
     /// new block if the current one is used up.
     pub(crate) async fn next(&self, context: &Context) -> Result<i64, ErrorCode> {
         let mut block = self.block.lock().await;
+        // `lowest` is the first id that was not in use when this process started, by `file`.
         let (lowest, file) = self.used.clone().unwrap_or_default();
 
-        // A block from before the cluster's first link may overlap with one of the other cluster.
+        // When a cluster is first linked to another for mirroring, its ids jump to a random number
+        // above `LINKED_PRODUCER_IDS`, so that the two share none. A block from before that may
+        // overlap with the other cluster's ids, and is dropped.
         if block.start < LINKED_PRODUCER_IDS
             && context.image().next_producer_id >= LINKED_PRODUCER_IDS
         {
@@ -58,7 +61,9 @@ impl ProducerIds {
                 return Ok(id);
             }
             *block = allocate(context).await?;
-            // Skip the ids that were in use before this process started.
+            // Skip the ids that were in use before this process started, which may empty the block.
+            // Each recovery of the controllers has a range of ids of its own, so a block from
+            // another recovery's range is new even if it is lower.
             if !are_of_different_recoveries(block.start, lowest) {
                 block.start = block.start.max(lowest);
             }

@@ -65,7 +65,7 @@ pub(super) async fn change_voters<R: Request>(
     // `local` runs if the active controller is on this node.
     let local = async |_: &ControllerHandle| {
         match call.context.quorum.change_voters(change.clone()).await {
-            // Another node leads by now, and is asked instead.
+            // Another node leads by now. NOT_CONTROLLER makes the forwarding ask that one instead.
             Err(ApiError { code: ErrorCode::NotLeaderOrFollower, .. }) if is_broker => {
                 Err(ErrorCode::NotController)
             }

@@ -185,8 +185,9 @@ impl RefusedBatches {
         self.count(partition, batch.producer_id).load(Ordering::Acquire) > 0
     }
 
-    /// Replaces the entry of the batch's producer by the result of `change`, and returns the new
-    /// entry.
+    /// Replaces the entry for the batch's producer in the partition `place` by the result of
+    /// `change`, and returns the new entry. An entry names the producer's earliest refused batch
+    /// that may come again; `None` means no entry.
     fn update(
         &self,
         place: Hashed,
@@ -209,7 +210,8 @@ impl RefusedBatches {
         let before = generations.young.remove(&key).or_else(|| generations.old.remove(&key));
         let after = change(before);
 
-        // Keep the count of entries up to date. It rises first, so that it is never too low.
+        // Batches skip the lock if the count of entries for their producer and partition is 0. So
+        // the count is raised first, and is never too low.
         let (_, partition) = place;
         let count = self.count(partition, batch.producer_id);
         count.fetch_add(after.is_some().into(), Ordering::AcqRel);

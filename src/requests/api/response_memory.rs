@@ -105,7 +105,7 @@ impl ResponseMemory {
         }
 
         // The last piece may be shared with other responses. It is charged only once, for all of
-        // them.
+        // them, and is recognized by its address and length.
         let shared_key = match outgoing.tail.last() {
             Some(Part::Shared(piece)) => Some((piece.as_ptr().addr(), piece.len())),
             _ => None,
@@ -116,6 +116,7 @@ impl ResponseMemory {
             shared_key.and_then(|shared_key| shared_charges.get(&shared_key)?.upgrade());
 
         let is_paid = reserved.is_some() || (shared.is_some() && own_bytes <= FREE_BYTES);
+        // A response that others can share may go beyond the limit: see the table in the header.
         let need = Need { bytes, is_urgent: shared_key.is_some() };
         if !is_paid && !self.has_room(client, need) {
             return Err(need);
@@ -132,6 +133,7 @@ impl ResponseMemory {
         }
 
         // Tie the charges to the last piece, which the connection drops when it has sent it.
+        // Dropping a charge gives its bytes back.
         let piece = match outgoing.tail.pop() {
             None => std::mem::take(&mut outgoing.head).freeze(),
             Some(Part::Bytes(piece)) => piece.freeze(),
@@ -146,6 +148,7 @@ impl ResponseMemory {
             _shared: shared,
             _own: self.charge(Some(client), own_bytes),
             _connection: connection.clone(),
+            // The piece is freed on another thread.
             piece: DropAside::new(piece),
         })));
         Ok(())

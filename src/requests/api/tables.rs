@@ -65,8 +65,10 @@ pub(super) async fn is_encrypted(replica: &Arc<Replica>) -> Result<bool, ErrorCo
 }
 
 /// Passes the change of a table's entry to the controller: a broker's commit, or an operator's
-/// command. The entry, in the cluster's metadata, names the table's current metadata file. A
-/// request with an order for the table's writer is answered here instead.
+/// command. The entry, in the cluster's metadata, names the table's current metadata file.
+///
+/// A request may instead carry an operator's order for the table's writer, such as to erase values.
+/// That is answered here, and not forwarded.
 pub(super) async fn alter(
     call: &Call,
     request: IncrementalAlterConfigsRequest,
@@ -86,7 +88,8 @@ pub(super) async fn alter(
     }
 
     // Brokers send their commits straight to a controller. So on a broker's listener, an operator
-    // has typed the name of the metadata file, and it may be wrong.
+    // has typed the name of the metadata file, and it may be wrong. `swapped` returns the entries
+    // before and after the change. A table in an external catalog is not checked.
     if let Some([_, Some(entry)]) = request.resources.first().and_then(swapped)
         && !entry.is_external
         && !call.session.is_on_controller_listener()
@@ -243,6 +246,7 @@ fn writer_problems(
         count.last.is_some_and(|last| last > now - REPORTED_MS).then_some(count.total)
     };
 
+    // `current_at` is the last time at which the table had caught up with its topic.
     let lag_ms = now - writer.current_at;
     if let Some(why) = &writer.failure {
         add(Code::TableBehind, format!("is not kept up: {why}"));
@@ -270,6 +274,8 @@ fn writer_problems(
         add(Code::TableDiffers, format!("has a data file that is damaged or missing: {url}"));
     }
 
+    // `writer.masked` has the tags that are masked in all rows. A tag that the topic masks now, and
+    // that is not among them, is readable in earlier rows.
     let is_unmasked = |tag: &&str| writer.masked.as_ref().is_some_and(|tags| !tags.contains(*tag));
     if let Some(tag) = tables::masked_tags(image, topic).find(is_unmasked) {
         add(Code::TableUnmasked, format!("has earlier rows in which the tag {tag} is not masked"));

@@ -101,6 +101,8 @@ pub(super) async fn visible(call: &Call) -> Vec<Tenant> {
 pub async fn enforce_limits(context: &Arc<Context>) {
     let image = context.image();
     let limits = tenants::limits(&image);
+    // If the last limit has just been removed, `local` still lists its tenant. One more round must
+    // then run, so that its replicas stop refusing.
     if limits.is_empty() && context.tenants.local.lock().is_empty() {
         return;
     }
@@ -124,6 +126,7 @@ pub async fn enforce_limits(context: &Arc<Context>) {
         .collect();
     let now = context.clock.now();
     for replica in &due {
+        // Automatic deletions may be paused on this node.
         if !context.partitions.deletions().is_paused() {
             // A failure or a timeout is ignored: the next round tries again.
             drop(

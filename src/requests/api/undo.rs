@@ -37,6 +37,7 @@ pub(super) async fn list(
     let image = context.image();
     let config = context.config.load_full();
     let window_ms = config.undo_window_ms();
+    // The purges that operators have ordered, as this broker knows them.
     let orders = config.undo_purge_orders().to_vec();
 
     // A purge reads the disks themselves, and needs no offsets of groups.
@@ -57,10 +58,12 @@ pub(super) async fn list(
     let since = context.clock.now().saturating_sub(window_ms);
     let mut on_disk = holdings((&context.partitions, logs), &image, topic, since).await;
     if let Some(topic) = topic {
+        // Warn if an Iceberg table may still have records of the topic that is purged.
         on_disk.in_table = super::tables::warn_of_remaining_records(context, topic).await;
     }
 
     let now = context.clock.now();
+    // Tell the tool up to which offset this broker knows the metadata log.
     let offset = applied_offset.max(image.provenance.offset);
     let answer = Holdings { now, window_ms, orders, offset, is_keeping, unasked, ..on_disk };
     response_tags.push(tag::UNDO, encode(&answer).as_bytes());

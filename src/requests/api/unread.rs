@@ -24,6 +24,9 @@ pub async fn answer(context: &Context, positions: &[Position]) -> Vec<Option<Unr
 
 /// Describes the records from `position` on, and the retention that threatens them. Returns `None`
 /// if this node does not lead the partition, or if its log is not open or cannot be read.
+///
+/// In the result, `waits` tells that there is a record to deliver, and `is_overtaken` that records
+/// at the position have already been deleted.
 async fn unread_after(context: &Context, position: &Position) -> Option<Unread> {
     let replica =
         context.partitions.find(&TopicPartition::new(&position.topic, position.partition))?;
@@ -54,7 +57,7 @@ async fn unread_after(context: &Context, position: &Position) -> Option<Unread> 
         let written =
             Remote::new(&context.partitions, &replica, &view).ok()?.newest_timestamp_at(from);
         let age_ms = written.map(|timestamp| now.saturating_sub(timestamp));
-        // A single offset may be a marker.
+        // A single unread offset may be a transaction marker, so it does not count as a record.
         return Some(Unread { waits: unread.end - from > 1, age_ms, bytes: view.size(), ..unread });
     }
 

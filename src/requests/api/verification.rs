@@ -81,8 +81,11 @@ impl Supports {
     }
 }
 
-/// Adds the partition to the new transaction, or verifies that it was added. `ended_by` is the
-/// epoch of the coordinator that has ended the producer's last transaction in this partition.
+/// Adds the partition to the new transaction, or verifies that it was added. `supports` tells by
+/// the client's version which of the two is needed, and which errors the client knows.
+///
+/// `ended_by` is the epoch of the coordinator that has ended the producer's last transaction in
+/// this partition.
 pub(crate) async fn add_or_verify(
     context: &Context,
     transactional_id: &str,
@@ -145,6 +148,7 @@ async fn ask(
             partition,
             topic_id,
         };
+        // The question joins others for the same node in one AddPartitionsToTxn request.
         return match context.verifications.ask(leader, item).await {
             Ok(code) => code,
             // The coordinator may return in a moment, or another may take over.
@@ -163,7 +167,8 @@ async fn ask(
         client_version: if verify_only { 0 } else { 2 },
     };
     match ask_here(context, transactional_id, request).await {
-        // If the topic was deleted before the decision, its deletion has missed this transaction.
+        // The topic may have been deleted before the coordinator's decision. Its deletion has then
+        // missed this transaction, so the batch is refused here.
         Ok(_) if context.image().topics.by_id(topic_id).is_none() => {
             ErrorCode::UnknownTopicOrPartition
         }
@@ -289,8 +294,9 @@ pub(crate) async fn add_or_verify_with_retries(
                 .await;
         let may_wait = context.clock.monotonic() - begun < i64::from(limit_ms);
         match answer {
-            // The topic may be so new that the coordinator's metadata does not have it yet. Another partition of the
-            // same transaction then fails too.
+            // Retry while the previous transaction is ending. Also retry if the topic is so new
+            // that the coordinator's metadata lacks it: the other partitions of the same
+            // transaction then get OPERATION_NOT_ATTEMPTED.
             Err(
                 ErrorCode::ConcurrentTransactions
                 | ErrorCode::UnknownTopicOrPartition

@@ -186,7 +186,8 @@ impl Connection {
         })
         .await;
 
-        // A mirror link may take the socket over, instead of its being closed.
+        // The peer has offered this connection to a mirror link, which takes the socket over after
+        // the last response. So it is not closed.
         if matches!(closed, Closed::Asked)
             && let Some(offer) = self.session.offer.get()
         {
@@ -195,8 +196,8 @@ impl Connection {
             return Closed::ByPeer;
         }
 
-        // The client may still be sending, and its bytes are read and dropped for a while before
-        // the socket closes.
+        // If this node ends the connection, the client may still be sending. Its bytes are read and
+        // dropped for up to `drain_max` before the socket closes.
         let drain_max = match closed {
             Closed::Refused(_) | Closed::Frame(_) | Closed::Asked => closing::DRAIN_MAX,
             Closed::ShuttingDown => Duration::ZERO,
@@ -213,9 +214,9 @@ impl Connection {
 
     /// Calls [`Self::work`], and measures its time. Ready when the connection ends.
     ///
-    /// After long work, a client's connection takes turns with others of its kind for a while, so
-    /// that the light connections of the thread are served in between. Connections between nodes
-    /// never wait.
+    /// After long work, a client's connection counts as heavy for a while (`heavy_until`). Heavy
+    /// connections take turns with each other, so that the thread's light connections are served
+    /// in between. Connections between nodes never wait.
     fn poll_work(&mut self, cx: &mut Context<'_>, stopping: bool) -> Poll<Closed> {
         let began = Instant::now();
         if self.heavy_until.is_some_and(|until| began < until) || self.turn.is_waiting() {
@@ -249,8 +250,8 @@ impl Connection {
     /// Reads, starts and answers requests until nothing can be done without waiting, or the time
     /// slice is over.
     ///
-    /// `moment` is the last reading of the clock. It serves for many steps, and is reset where time
-    /// may have passed.
+    /// `moment` is the last reading of the clock, which is costly and so serves for many steps.
+    /// Where time may have passed it is reset to its default, and its next use reads the clock.
     ///
     /// # Errors
     /// The connection has ended.
@@ -260,6 +261,8 @@ impl Connection {
         stopping: bool,
         mut moment: Moment,
     ) -> Result<(), Closed> {
+        // A client over its quota is muted: no request of it is started. End the mute if its time
+        // is over. The muted time does not count as the next request's time in the queue.
         if self.session.mute.is_on() {
             self.ready_since = Instant::now();
             self.session.mute.lift(self.ready_since);
@@ -282,6 +285,7 @@ impl Connection {
                     Err(closed) => self.close_when_answered(closed),
                 };
             }
+            // Give back the request memory that answered requests have held.
             if self.share.is_held() {
                 self.share.keep(self.charged_bytes + self.input_bytes());
             }
@@ -293,6 +297,7 @@ impl Connection {
             }
             let unsent = self.output.queued_bytes();
             progress |= self.poll_send(&mut moment, cx)?;
+            // The time slice is over: go on after the thread's other connections have had a turn.
             if is_over {
                 cx.waker().wake_by_ref();
                 return Ok(());
@@ -312,15 +317,16 @@ impl Connection {
             } else if self.input.is_empty()
                 && self.in_flight.front().is_some_and(|request| request.is_quorum_fetch)
             {
-                // Read while this fetch waits, to notice at once if the peer goes away.
+                // A fetch of the metadata log is waiting. Read all the same, to notice at once if
+                // the fetching node goes away.
                 progress |= self.poll_read(&mut moment, cx)?;
             }
             if !progress {
                 return Ok(());
             }
 
-            // With a fast peer, a large request or response never waits for the socket, so check
-            // the time slice.
+            // With a fast peer, a large request or response never waits for the socket, and this
+            // loop would not end. So after much data, begin the time slice and read the clock anew.
             if unsent + self.input.len() >= CLOCKLESS_BYTES_MAX {
                 slice_end.get_or_insert(moment.now() + TIME_SLICE_MAX);
                 moment = Moment::default();
@@ -372,17 +378,22 @@ impl Connection {
     /// Queues the answers that are ready, in the order of their requests. Returns whether there was
     /// any progress.
     fn poll_answers(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
+        // A large Produce request may still be handing its batches to partitions (`is_starting`).
+        // It must go on with that even while earlier requests wait for their answers.
         let mut progress = self.poll_starting(moment, cx);
         while let Some(front) = self.in_flight.front_mut() {
-            // A follower that stops reading must not have all its requests turned into responses.
+            // A follower with several fetches under way may stop reading. Its requests must not all
+            // be turned into responses, which would pile up here.
             if self.output.queued_bytes() >= OUTPUT_BYTES_MAX && self.session.stream.is_on() {
                 break;
             }
 
             if !progress {
-                // Answers that are ready together were probably completed by the same write.
+                // Read the clock anew only for the first answer: answers that are ready together
+                // were probably completed by the same write.
                 *moment = Moment::default();
             }
+            // `poll_starting` has polled a starting request above, and keeps its answer in `early`.
             let polled = match front.early.take() {
                 Some(answer) => Poll::Ready(*answer),
                 None if front.is_starting => Poll::Pending,
@@ -407,6 +418,8 @@ impl Connection {
         }
 
         if progress {
+            // The next request's time in the queue counts from now. A closing connection reads
+            // nothing more, so its answers count as activity.
             self.ready_since = moment.now();
             if self.closing.is_some() {
                 self.last_active = self.ready_since;
@@ -499,6 +512,7 @@ impl Connection {
             let began = self.frame_began.take();
             let slice_end = *slice_end.get_or_insert_with(|| moment.now() + TIME_SLICE_MAX);
             let is_large = frame.len() >= CLOCKLESS_BYTES_MAX;
+            // A connection whose large requests arrive slowly may use less of the request memory.
             if is_large {
                 self.share.is_slow = began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
             }
@@ -543,7 +557,8 @@ impl Connection {
         let bytes = frame.len();
 
         // `share` is this connection's part of the memory for requests. Some requests free their
-        // frame long before they are answered, so their part is tied to the frame itself.
+        // frame long before they are answered, so their part is tied to the frame itself. The bytes
+        // after the frame move to a buffer of their own, or they would keep the frame's alive.
         let mut frame_share = None;
         if self.share.is_held()
             && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
@@ -555,10 +570,12 @@ impl Connection {
         }
 
         // A broker may have declared that its further requests are on behalf of one of its clients.
+        // That client's session then replaces the broker's own.
         if let Some(successor) = self.session.successor.get().cloned() {
             self.session = successor;
         }
-        // The handler sets these two for its request, and they are read below.
+        // The Produce handler sets these two for its request, and they are read below: whether it
+        // has deferred batches, and how many of its bytes wait for a diskless upload.
         self.session.is_long.store(false, Ordering::Relaxed);
         self.session.collected.store(0, Ordering::Relaxed);
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
@@ -586,6 +603,7 @@ impl Connection {
         // Batches that were collected for a diskless topic are not charged to the connection.
         let mut charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
         if let Some(share) = frame_share {
+            // The frame carries the charge, and the connection none.
             share.lock().keep(std::mem::take(&mut charged));
         }
         let is_quorum_fetch = self.session.is_on_controller_listener()
@@ -618,11 +636,14 @@ impl Connection {
         // Ask for the memory that the read may need. `share` is this connection's part of the
         // memory for requests.
         let room = self.input.room_wanted();
+        // A connection whose request arrives slowly may use less of that memory.
         self.share.is_slow |=
             self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
         let wanted = self.input_bytes().max(self.input.len() + room);
         if !self.share.may_hold(self.charged_bytes + wanted, cx) {
-            // The client is waiting for the node, so it does not count as idle, nor as slow unless it holds memory.
+            // There is no memory, and the task is woken when some is released. The client is
+            // waiting for the node, so it does not count as idle, nor as slow unless it holds
+            // memory.
             self.last_active = Instant::now();
             if !self.share.is_held() {
                 self.frame_began = None;
@@ -680,6 +701,8 @@ impl Connection {
     /// The timer is moved to a later time only when it fires, so that it costs a busy connection
     /// nothing.
     fn poll_deadline(&mut self, mut timer: Pin<&mut Sleep>, cx: &mut Context<'_>) -> Poll<Closed> {
+        // `stalls_at` is a deadline that is shorter than the idle time, for a client that does not
+        // send the rest of a request, or does not read its answers.
         let stalls_at = self.stalls_at();
         let mute_end = self.session.mute.until();
         let earliest = stalls_at.into_iter().chain(mute_end).min();
@@ -698,12 +721,13 @@ impl Connection {
                 return Poll::Pending;
             }
             if stalls_at.is_some_and(|stalls_at| now >= stalls_at) {
+                // With nothing to send, the client has stalled in a request; otherwise in reading.
                 let why = if self.output.is_empty() { Closed::SlowFrame } else { Closed::Idle };
                 return Poll::Ready(self.closing.take().unwrap_or(why));
             }
 
-            // A client that waits for the node is not idle. A client that does not read its answers is, whatever it
-            // sends.
+            // A client that waits for the node, or is muted, is not idle. A client that does not
+            // read its answers is idle, whatever it sends.
             let waits_for_node = !self.in_flight.is_empty() && self.output.is_empty();
             if waits_for_node || mute_end.is_some() {
                 self.last_active = now;

@@ -104,6 +104,7 @@ pub(super) async fn greet(
         metrics.succeeded(&spec.name);
     }
     let authentication = Authentication::known(member.principal);
+    // The connection ends when the directory's answer about the user changes or expires.
     authentication.hold(member.lease);
     Ok((stream, authentication))
 }

@@ -119,6 +119,7 @@ impl Input {
         share: &mut Share,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
+        // Give a large request its own buffer, if the connection has sent one as large before.
         self.move_to_large(share);
         // A large request is read into its own buffer, up to its end.
         if let Some(Large { buffer, filled, end }) = &mut self.large {

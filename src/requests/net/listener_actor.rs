@@ -133,7 +133,8 @@ impl Handler<Stop> for ListenerActor {
 /// Accepts connections until the listener stops.
 ///
 /// A starting node admits clients in two stages: first the socket is opened, and connections wait
-/// in its queue; then they are served.
+/// in its queue; then they are served. Once the listener stops, it refuses new connections until
+/// its last one has ended. Each connection holds a clone of `alive` for that.
 async fn accept(
     spec: ListenerSpec,
     shutdown: watch::Receiver<bool>,
@@ -193,8 +194,9 @@ async fn accept(
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("accept", &spec.name);
 
-        // Count the connection. One from a load balancer begins with a PROXY header, which has the
-        // client's address and is read in a task of its own.
+        // Count the connection against the limits, for as long as `place` lives. A connection from
+        // a load balancer begins with a PROXY header, which has the client's address and is read in
+        // a task of its own.
         let place = spec.limits.place(&spec.name);
         if spec.balancers.iter().any(|range| range.contains(peer.ip())) {
             task::spawn(intake.clone().admit_proxied(stream, peer, place));
@@ -278,6 +280,7 @@ impl ConnectionIntake {
         place: Counted,
     ) {
         let mut shutdown = self.shutdown.clone();
+        // Ends when the header is overdue, and a limit keeps new connections waiting (`crowded`).
         let in_the_way = async {
             tokio::time::sleep(HEADER_PATIENCE).await;
             self.crowded.notified().await;
@@ -303,6 +306,7 @@ impl ConnectionIntake {
     }
 
     /// Passes a connection to the thread that will serve it, if the limits of its address allow it.
+    /// `place` already counts it against the limits of the listener and the node.
     fn admit(&self, stream: Stream, peer: SocketAddr, place: Counted) {
         let spec = &self.spec;
         let Some(counted) = place.admit(peer.ip()) else {
@@ -316,6 +320,7 @@ impl ConnectionIntake {
         }
 
         let Ok(stream) = prepare_socket(stream) else { return };
+        // This fails if the listener has stopped.
         let Some(alive) = self.alive.upgrade() else { return };
 
         // The threads take turns. `_held` keeps the connection counted for as long as it is served.
@@ -324,6 +329,7 @@ impl ConnectionIntake {
         let spec = spec.clone();
         let shutdown = self.shutdown.clone();
         thread.spawn_fn(move || {
+            // Register the socket with the runtime of its new thread.
             let Ok(stream) = stream.attach() else { return };
             task::spawn(async move {
                 let _held = (counted, alive);
@@ -411,8 +417,10 @@ fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication
     }
 }
 
-/// Serves a connection that this broker has opened to another cluster, as the listener would after its TLS handshake.
-/// The peer must log in as `user`; the error is the principal with which it has logged in instead.
+/// Serves a connection that this broker has opened to another cluster for a mirror link. The peer
+/// sends the requests, as if it had connected to the listener and finished its TLS handshake.
+///
+/// The peer must log in as `user`. The error is the principal with which it has logged in instead.
 pub async fn serve_opened(
     spec: ListenerSpec,
     stream: Stream,

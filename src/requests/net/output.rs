@@ -115,12 +115,14 @@ impl Output {
             // bytes leave with it.
             let file_index = if matches!(self.chunks[0], Chunk::Bytes(_)) { 1 } else { 0 };
             match self.poll_piece(file_index, stream, cx)? {
+                // Nothing can be sent before the piece is read from the disk.
                 Poll::Pending if file_index == 0 => return Poll::Pending,
                 // The socket has taken bytes straight from the page cache.
                 Poll::Ready(sent @ 1..) => {
                     self.advance(sent);
                     continue;
                 }
+                // There are bytes at the front of the queue, which are written below.
                 _ => {}
             }
 

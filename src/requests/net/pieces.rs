@@ -52,9 +52,11 @@ impl Pieces {
     ) -> Poll<io::Result<(Bytes, usize)>> {
         let slice = &self.slice;
         let from = self.read;
+        // Reuse one of this thread's spare buffers.
         let mut piece = Piece::spare();
 
-        // Try the page cache first, unless a read from the disk is already under way.
+        // Try the page cache first, unless a read from the disk is already under way. `lend_piece`
+        // also returns the checked pages themselves, which a socket can send without a copy.
         let read_piece = || match socket {
             Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),
             None => Ok((slice.read_piece(from, PIECE_BYTES, &mut piece.buffer)?, None)),

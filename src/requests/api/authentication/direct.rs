@@ -76,9 +76,9 @@ impl Grant {
 }
 
 impl Credentials {
-    /// Authenticates the credentials with the SASL mechanisms of a listener. A password that they
-    /// refuse goes to the listener's LDAP directory, unless the user has an account on the listener
-    /// itself.
+    /// Authenticates the credentials with the SASL mechanisms of a listener, and returns the login
+    /// with its expiry. If the mechanisms refuse a password, the listener's LDAP directory checks
+    /// it, unless the user has an account on the listener itself.
     pub async fn check(
         &self,
         context: &Context,
@@ -120,8 +120,12 @@ impl Credentials {
         let (principal, session_ms) =
             principal_and_session_ms(&identity, reauth_max_ms, context.clock.now());
         let is_from_directory = directory_login_ms.is_some();
+        // Add the user's groups from the directory, if the listener has one. The login is then
+        // valid only as long as the directory's answer about the user (`lease`).
         let Member { principal, lease } = security.member(principal, is_from_directory).await?;
 
+        // The grant remembers the SCRAM credential and the listener's settings that the login was
+        // checked against.
         Ok(Grant {
             lease,
             scram: users.scram(mechanism, principal.name()),

@@ -279,7 +279,8 @@ impl Authentication {
         // `again_at` is the earliest time for the login after this one.
         let (previous, again_at) = match *stage {
             Stage::Waiting => (None, now),
-            // A session without an end needs no second login.
+            // A re-authentication is refused if it comes too early, or if the session never ends
+            // and so needs none. `open_ms` is the time at which the session ends.
             Stage::Done { mechanism, again_at }
                 if now >= again_at && self.open_ms.load(Ordering::Acquire) != ENDLESS =>
             {
@@ -297,6 +298,7 @@ impl Authentication {
             .logins(|logins| logins.server.begin(mechanism))
             .flatten()
             .ok_or(ErrorCode::UnsupportedSaslMechanism)?;
+        // `again` marks a re-authentication, which only changes the exchange's error messages.
         let exchange = if previous.is_some() { exchange.again() } else { exchange };
         *stage = Stage::Running { mechanism, exchange, framed, again_at };
         Ok(())
@@ -418,8 +420,10 @@ impl Authentication {
             });
         }
 
+        // Take over the groups of this login, and forget what was derived from the earlier groups.
         *self.current.lock() = Current { groups: principal.groups().clone(), ..Current::default() };
-        // `open_ms` counts from the opening of the connection, so the connection's age is added.
+        // `open_ms` is the end of the session, counted from the opening of the connection
+        // (`since`). So the connection's age is added to the session's length.
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
         let open_ms = match u64::try_from(session_ms) {
             Ok(0) | Err(_) => ENDLESS,

@@ -302,9 +302,9 @@ impl Shard {
         self.weight.load(Ordering::Relaxed)
     }
 
-    /// Turns a request into a plan. For an incremental request, first applies the changed
-    /// `partitions` and the `forgotten` ones to its session. `connection` lives as long as the
-    /// request's connection.
+    /// Turns a request into a plan, which lists the partitions to read. For an incremental request,
+    /// first applies the changed `partitions` and the `forgotten` ones to its session. `connection`
+    /// identifies the request's connection, and is dropped when that closes.
     ///
     /// # Errors
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
@@ -324,8 +324,9 @@ impl Shard {
 
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        // Streamed replication sends records ahead of the follower's confirmations. A request
-        // outside of the stream cannot use such a session: its sender may lack those records.
+        // In streamed replication the session's fetch offsets run ahead of what the follower has
+        // confirmed (`is_ahead`). A request outside of the stream cannot use such a session: its
+        // sender may lack the records that were sent last.
         if session.is_ahead && !request.is_ahead {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -355,7 +356,8 @@ impl Shard {
             self.weight.fetch_add(weight_after.wrapping_sub(weight_before), Ordering::Relaxed);
         }
         if weight_after > weight_before && self.weight.load(Ordering::Relaxed) > self.weight_max {
-            // A client that repeats its first request gets a response without a session.
+            // The session has outgrown the limit, and ends. The client then sends a full request,
+            // which is served without a session if there is still no room.
             self.remove(request.id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -365,11 +367,13 @@ impl Shard {
             wanted: partitions,
             interests: Vec::new(),
             news: session.news.clone(),
+            // React only to change notifications that may end a wait, not to routine ones.
             level: Level::Urgent,
             is_empty: session.len() == 0,
             connection: session.connection.clone(),
             kind: Kind::Incremental { id: request.id, next_epoch: session.epoch },
         };
+        // Fill the plan with the session's partitions that are due to be read.
         session.begin(request, &mut plan, now);
         Ok(plan)
     }

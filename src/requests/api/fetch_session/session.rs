@@ -70,7 +70,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Creates a session from its first request and the response to it.
+    /// Creates a session from its first request, and from the `outcomes` of reading the partitions
+    /// in `plan`.
     pub(super) fn new(
         request: SessionRequest,
         plan: &mut Plan,
@@ -81,6 +82,7 @@ impl Session {
             epoch: next_epoch(INITIAL_EPOCH),
             request,
             privileged: request.from_follower,
+            // The session is bound to a connection only by its second request.
             connection: Weak::new(),
             first_connection: plan.connection.clone(),
             last_used: now,
@@ -102,6 +104,8 @@ impl Session {
         for wanted in &plan.wanted {
             session.add(wanted.clone());
         }
+        // Remember what the client is told. The first response includes all partitions, so the
+        // list of those to include is not needed.
         session.update(plan, outcomes);
         session
     }
@@ -251,8 +255,11 @@ impl Session {
         }
     }
 
-    /// Remembers the `outcomes` of the plan's partitions, and takes their subscriptions back.
-    /// Returns for each partition whether the response must include it.
+    /// Remembers the `outcomes` of reading the plan's partitions, and decides which of them the
+    /// next request must read. Returns for each partition whether the response must include it.
+    ///
+    /// While a request runs, its plan holds the partitions' subscriptions to change notifications
+    /// (`interests`). They go back to the session here.
     pub(super) fn update(&mut self, plan: &mut Plan, outcomes: &[Outcome]) -> Vec<bool> {
         debug_assert_eq!(
             self.due.len(),
@@ -264,7 +271,9 @@ impl Session {
         let mut included = Vec::with_capacity(outcomes.len());
         for ((slot, interest), outcome) in plan.interests.drain(..).zip(outcomes) {
             let Some(partition) = &mut self.partitions[slot as usize] else { continue };
-            // A change notification that came after the partition's last read may have been dequeued already.
+            // The partition is read again if it may have more records, or has changed since this
+            // read. The change is checked here because its notification may already have been
+            // taken from the queue.
             partition.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
             if partition.is_due {
                 self.due.push(slot);
@@ -282,6 +291,8 @@ impl Session {
                 self.next_turn += 1;
                 partition.turn = self.next_turn;
             }
+            // The response includes a partition that has changed for the client, unless its log is
+            // still being opened (`!is_known`).
             included.push(outcome.is_known && partition.record_outcome(outcome));
         }
         included

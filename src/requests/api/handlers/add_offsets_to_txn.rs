@@ -32,12 +32,14 @@ async fn add(call: &Call, request: AddOffsetsToTxnRequest) -> Result<(), ErrorCo
     };
     let partition = partition_for(&request.group_id, topic.partitions.len());
 
+    // Send the request to the transaction coordinator on this node.
     let reply = ask(call, &request.transactional_id, |_| TransactionRequest::AddPartitions {
         transactional_id: request.transactional_id.clone(),
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
         partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.to_owned(), partition }],
         verify_only: false,
+        // The transaction version (KIP-890) is 0 for a client that adds partitions itself.
         client_version: 0,
     });
     match reply.await? {

@@ -78,8 +78,9 @@ async fn add_for_broker(
     AddPartitionsToTxnResult { transactional_id, topic_results, ..Default::default() }
 }
 
-/// Adds partitions to one transaction, all or none, and returns the result of each partition. A
-/// broker has checked its client's permissions already.
+/// Has the transaction coordinator add partitions to one transaction, all or none, and returns the
+/// result of each partition. Permissions are checked only for a client's own request: a broker has
+/// checked those of its client already.
 async fn add(
     call: &Call,
     transaction: AddPartitionsToTxnTransaction,
@@ -93,7 +94,9 @@ async fn add(
 
     let mut codes = check_partitions(call, topics, is_client).await;
     if is_client && codes.values().any(|code| *code == ErrorCode::UnknownTopicOrPartition) {
-        // Tell the coordinator of the attempt. The client's answer is the same if that fails.
+        // After this error librdkafka aborts the transaction, which may never have begun, and stops
+        // if the abort is refused. So the coordinator is told to accept that abort. The client's
+        // answer is the same if telling it fails.
         let _ = ask(call, transactional_id, |_| {
             TransactionRequest::Attempted(transactional_id.clone())
         })
@@ -119,7 +122,8 @@ async fn add(
         producer_epoch: transaction.producer_epoch,
         partitions: partitions.clone(),
         verify_only: transaction.verify_only,
-        // The transaction version (KIP-890).
+        // The transaction version (KIP-890): 0 if the client adds partitions itself, and 2 if a
+        // broker does so for it.
         client_version: if is_client { 0 } else { BROKER_ADDS },
     });
     let reply = if is_client { reply.await } else { with_time_limit(reply).await };
@@ -151,7 +155,9 @@ async fn with_time_limit<T>(
     timeout(TIME_LIMIT, answer).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
 }
 
-/// Checks each partition: it must exist, and the client must be allowed to write to it.
+/// Checks each partition: it must exist, and a client must be allowed to write to it. No client may
+/// add an internal topic. If the sender gives a topic's id too, the topic of that name must have
+/// this id, and not have been deleted and created again.
 async fn check_partitions<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic],

@@ -65,6 +65,7 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         // The controller needs to know which masks of fields the caller may lift.
         let visible_tags = guards::visible_tags(&call, &changes).await;
         let forwarded = AlterConfigsRequest { resources, ..request.clone() };
+        // Only IncrementalAlterConfigs may copy a mirrored topic's settings against the rules.
         let may_sync_mirror = false;
         let response =
             forward::ask_for_settings(&call, forwarded, visible_tags, may_sync_mirror).await?;
@@ -101,6 +102,10 @@ fn id(resource: &AlterConfigsResource) -> (i8, &str) {
 
 /// Validates the new settings of one resource. If they are this node's own or the brokers'
 /// defaults, and this node can validate them, returns the configuration that would result.
+///
+/// A broker can validate these settings (`validates_broker_settings`). A controller lacks the
+/// brokers' configuration files, so it validates only its own TLS settings. The values for other
+/// types of resources are validated after forwarding.
 fn validate(
     config: &Config,
     resource: &AlterConfigsResource,

@@ -49,8 +49,9 @@ pub(crate) async fn handle(
         .flat_map(|topic| &topic.partitions)
         .any(|partition| partition.error_code == fenced);
     if is_fenced {
-        // An earlier group of this name left state with a higher epoch. The group has now moved past that epoch, so
-        // retry.
+        // An earlier group of this name left state with a higher epoch, so the share coordinator
+        // refused the change. That refusal has made the group raise its epoch, so a second attempt
+        // can succeed.
         response = alter(&call.context, request.clone()).await?;
     }
 

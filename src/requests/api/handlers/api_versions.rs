@@ -42,7 +42,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let is_supported = ApiKey::ApiVersions.versions().contains(&call.version);
     let authentication = &call.session.authentication;
 
-    // In the middle of a login the request is refused, and the connection closed.
+    // In the middle of a login the request is refused, and the connection closed. The exception is
+    // a re-authentication while the old session is still valid (`is_open`).
     if authentication.is_running() && !authentication.is_open(tokio::time::Instant::now()) {
         let error_code = ErrorCode::IllegalSaslState.code();
         let response = ApiVersionsResponse { error_code, ..Default::default() };
@@ -66,15 +67,19 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
         return Ok(answer_at_once(call.head(), &response));
     }
-    // The connection is closed if this client should ask another broker.
+    // If this broker's metadata disk hangs, the connection may be closed, so that the client asks
+    // another broker.
     if let Some(end) = outdated::send_away(&call, Some(&request.client_software_name)) {
         return Ok(end);
     }
 
     let mut response = response(&call);
+    // Tell a Vltava client that this node is Vltava too, and whether it has an object store for
+    // diskless topics.
     let has_store = call.context.partitions.diskless().is_some();
     identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
-    // Other nodes compare their clocks and safety settings with this node's ("the survey").
+    // Other nodes compare their clocks and safety settings with this node's ("the survey"). They
+    // get these only if the connection has logged in, or needs no login.
     if request.unknown_tags.get(tag::SURVEY).is_some()
         && call.session.authentication.is_open(tokio::time::Instant::now())
     {
@@ -149,9 +154,10 @@ fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
         Some(_) if request.node_id == NONE => Err(ErrorCode::InvalidRequest),
         None if request.node_id != NONE => Err(ErrorCode::InvalidRequest),
         Some(cluster_id) if call.session.kind == ListenerKind::Broker => {
-            // A Java client that was redirected by a switch still names the old cluster. If it were
-            // told to bootstrap again on the connection to its group's coordinator, it would wait
-            // there for minutes.
+            // A switch moves the clients of another cluster to this one, which mirrors it. A Java
+            // client that was redirected in this way still names the old cluster, and is accepted.
+            // If it were told to bootstrap again on the connection to its group's coordinator, it
+            // would wait there for minutes.
             let was_redirected = || {
                 !identity::is_own(&request.client_software_name)
                     && switches::with(&context.image(), cluster_id).is_some()

@@ -44,8 +44,9 @@ async fn check_request(
         metadata_partition(topics, |partition| partition.partition_index)?;
 
     let quorum = &call.context.quorum;
+    // With dynamic voters (`kraft.version` 1), the leader may be a voter that this node does not
+    // know yet. So remember the address in the request, unless the leader's epoch is over.
     if quorum.kraft_version() > 0 && partition.leader_epoch >= quorum.leader_and_epoch().epoch {
-        // The leader may be a voter that this node does not know yet.
         let endpoints = &request.leader_endpoints;
         let on_same_listener = endpoints.iter().find(|endpoint| endpoint.name == quorum.listener());
         if let Some(endpoint) = on_same_listener.or(endpoints.first()) {

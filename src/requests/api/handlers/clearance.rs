@@ -130,6 +130,7 @@ impl<'a> ReaderMasks<'a> {
         // unmasked.
         let slices = std::mem::take(&mut read.slices);
         let mask = mask?;
+        // Masking decompresses records, and this response has used up its allowance for that.
         if self.unpacked_max == 0 {
             return Err(masks::WITHHELD);
         }
@@ -137,8 +138,8 @@ impl<'a> ReaderMasks<'a> {
         let meter = self.call.meter.as_deref();
         let bounds = Bounds { bytes_max, unpacked_max: self.unpacked_max, offsets_max };
         let served = Box::pin(mask.apply(context, meter, id, slices, bounds)).await;
-        // Remember a stalled registry, or each of the topic's other partitions would wait for it
-        // again.
+        // Masking needs the records' schemas. If the schema registry does not answer, remember the
+        // error for the topic, or each of its other partitions would wait for the registry again.
         if matches!(served, Err(masks::WITHHELD)) && context.schemas.is_stalled() {
             self.masks.insert(id.topic_id, Err(masks::WITHHELD));
         }
@@ -177,7 +178,8 @@ pub(super) async fn clear_all(
         let bytes_max = room.min(usize::try_from(wanted.max_bytes).unwrap_or(0));
         match reader_masks.clear(id, read, bytes_max, usize::MAX).await {
             Ok(read) => spare = room.saturating_sub(read.bytes()),
-            // The response is full. The client asks for the rest again.
+            // The response has reached its limit for decompression. The partition is sent without
+            // records and without an error, and the client asks for them again.
             Err(masks::WITHHELD) if reader_masks.unpacked_max == 0 => {}
             Err(code) => {
                 *read =

@@ -51,7 +51,8 @@ pub(crate) async fn handle(
         return Err(ErrorCode::UnknownServerError);
     };
 
-    // Some versions of librdkafka fail if these two responses come very fast.
+    // librdkafka up to 2.12 can end with a fatal error if the response to its leave, or one with a
+    // new assignment, comes very fast. So these two are delayed a little.
     let is_leaving = member_epoch < 0;
     let is_reassigned = member_epoch > 0 && response.assignment.is_some();
     if is_leaving || is_reassigned {

@@ -37,7 +37,8 @@ pub(crate) async fn handle(
         return CreatePartitionsResponse { results: denied, ..Default::default() };
     }
 
-    // `mutations` is the client's quota on the rate of changed partitions (KIP-599).
+    // `mutations` is the client's quota on the rate of changed partitions (KIP-599). From version
+    // `STRICT_SINCE` on, changes beyond it are refused. Older clients are throttled afterwards.
     let timeout_ms = Some(request.timeout_ms);
     let mutations = call.mutations(STRICT_SINCE);
     let answer = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;

@@ -28,8 +28,9 @@ const STRICT_SINCE: i16 = 6;
 pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> CreateTopicsResponse {
     let denied = take_denied(&call, &mut request).await;
 
-    // With a policy server, ask now for the permission that is checked after the creation. A check
-    // that gets no answer ends the request, which must not have created anything by then.
+    // Whether the caller may see the new topics' settings is checked after the creation. If a
+    // policy server decides that and does not answer, the request ends, and it must not have
+    // created anything by then. So the server is asked now. The 1 is how often a topic is named.
     let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
     call.prefetch_decisions(&permissions::CREATE_TOPICS_CONFIGS, names).await;
 

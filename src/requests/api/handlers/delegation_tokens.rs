@@ -158,6 +158,8 @@ pub(crate) async fn describe(
     let image = call.context.image();
     let mut tokens = Vec::new();
     for token in image.delegation_tokens.values() {
+        // As in Kafka, a user in `owners` also matches the tokens that it has requested or may
+        // renew (`involves`).
         let is_requested = owners
             .as_ref()
             .is_none_or(|owners| owners.iter().any(|owner| involves(token, owner.as_str())));

@@ -106,6 +106,7 @@ async fn delete_in(
 /// history.
 async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Deleted, ErrorCode> {
     let replica = call.context.replica(&id)?;
+    // The request has no leader epoch to compare, hence `NONE`.
     replica.check_leader(NONE)?;
     let config = &replica.settings().config;
     // A mirrored topic is a read-only copy of a topic in another cluster.
@@ -125,6 +126,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let logs = call.context.logs.clone().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let who = call.session.principal().to_string();
     let same_replica = replica.clone();
+    // The time of the deletion, which is stored with the user's name.
     let now = call.context.partitions.deletions().stamp(&call.context.clock);
     let delete = move |log: &mut Log| {
         let deleted = log.delete_records_for(&who, offset, now);

@@ -53,6 +53,7 @@ pub(crate) async fn handle(
     let (brokers, controller_id) = match call.session.kind {
         ListenerKind::Broker => (
             brokers(&image, &call.session.listener, request.include_fenced_brokers),
+            // Any live broker is named as the controller, because brokers forward requests.
             Some(call.context.advertised_controller()),
         ),
         ListenerKind::Controller => (
@@ -115,10 +116,12 @@ fn is_from_vltava(call: &Call, request: &DescribeClusterRequest) -> bool {
         || call.session.software.get().is_some_and(|(name, _)| name == identity::SOFTWARE)
 }
 
-/// The report for another node, which is about to format its disk or to stop.
+/// Reports the state of this node and of its quorum to another node, which needs it before it
+/// formats its disk or stops. `stage` is how far this node is with starting or stopping.
 fn membership(call: &Call) -> Report {
     let quorum = &call.context.quorum;
-    // Clients of a broker's listener need no permission here, and learn nothing about the controllers.
+    // The voters are listed only on a controller's listener. On a broker's listener this request
+    // needs no permission, so it must not reveal the controllers.
     let mut voters = Vec::new();
     if call.session.kind == ListenerKind::Controller {
         for voter in quorum.voters().iter() {

@@ -236,6 +236,7 @@ impl View<'_> {
                 require_name("Client metrics subscription name")?;
                 Ok(describe::describe_client_metrics(settings))
             }
+            // Only groups remain: the caller has refused unknown types.
             _ => {
                 require_name("Group name")?;
                 Ok(describe::describe_group(self.config, settings))

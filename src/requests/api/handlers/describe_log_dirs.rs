@@ -41,13 +41,16 @@ pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
-    // Questions for the comparison of replicas. One that this release does not know gets an error,
-    // or a later release would take this broker for one of Kafka.
+    // Questions for the check whether a partition's replicas are equal. A question that this
+    // release does not know gets an error. If it were ignored, a later release would mistake this
+    // broker for a Kafka broker, which ignores all of them.
     let question = Question::from_request(&request).map_err(|_| ErrorCode::InvalidRequest)?;
     if let Some(question) = question
         && let Some(comparer) = &call.context.comparer
     {
-        // A digest of few offsets would let its reader guess the records.
+        // A tool asks only whether the replicas are equal (`Verdict`). Brokers ask each other for
+        // offsets and digests. Those need another permission, because a digest of few offsets
+        // would let its reader guess the records.
         let permission = match question.subject {
             Subject::Verdict => &permissions::COMPARE_REPLICAS,
             Subject::Extent | Subject::Digest(_) => &permissions::DIGEST_REPLICA,
@@ -95,6 +98,7 @@ async fn describe_directories(
 ) -> Result<DescribeLogDirsResponse, ErrorCode> {
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return Ok(response) };
+    // Find out anew which directories are full, for the usable bytes and the problems below.
     problems::check_free_space(&call.context).await;
 
     let wanted = request.topics.as_deref().map(by_name);
@@ -123,21 +127,25 @@ async fn describe_directories(
         response.results.push(result);
     }
 
-    // The node's problems go into tagged fields, which versions before 2 lack.
+    // Vltava's own additions go into tagged fields, which versions before 2 lack.
     if call.version >= 2 {
         if request.unknown_tags.get(tag::LOG_ENDS).is_some() {
             // The caller asks where the logs of partitions without a leader end.
             let surveyor = Surveyor { table: call.context.partitions.clone(), logs: logs.clone() };
             let mut leaderless = surveyor.leaderless();
             leaderless.retain(|replica| is_wanted(replica));
+            // There is no earlier report to reuse. A report that lacks some replicas is sent too.
             let (report, _) = surveyor.survey(&leaderless, &Report::new()).await;
             log_ends::attach(&mut response.unknown_tags, &report);
         } else {
+            // Report the problems that the response has no field for, and the findings of the
+            // periodic health checks.
             let mut node_problems = problems::beside_log_dirs(&call.context);
             node_problems
                 .extend(problems::health_check_findings(&call, &request.unknown_tags).await);
             attach(&request.unknown_tags, &mut response.unknown_tags, &node_problems);
         }
+        // Add the state of the external services that this node depends on.
         attach_services(&mut response.unknown_tags);
         // `vltava undo` may ask for the deleted data that this node can still restore.
         undo::list(&call, &request.unknown_tags, &mut response.unknown_tags).await?;

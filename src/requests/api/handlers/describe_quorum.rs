@@ -41,6 +41,7 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
     if request.unknown_tags.get(tag::OWN_REPORT).is_some()
         && call.session.is_on_controller_listener()
     {
+        // Only nodes may ask this, so it needs the same permission as a broker's heartbeat.
         if let Err(code) = call.check_cluster(&permissions::BROKER_HEARTBEAT).await {
             return refused(code);
         }
@@ -58,9 +59,11 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
     // `local` runs if the active controller is on this node. Otherwise the request is forwarded.
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => {
+            // On request, add the state of the self-healing service for replicas.
             Ok(with_healer(describe(&description, &request, &call).await, &request, &call))
         }
-        // The quorum has just elected another leader.
+        // The quorum has just elected another leader. On a broker's listener, NOT_CONTROLLER makes
+        // the forwarding look for the new one. A controller's client looks for it by itself.
         Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
             Err(ErrorCode::NotController)
         }
@@ -155,8 +158,11 @@ async fn own_report(call: &Call, request_tags: &UnknownTags) -> UnknownTags {
     tags
 }
 
-/// Asks the controller `id` for its problems, because tools often cannot reach it. If it does not
-/// answer, that is the problem. The report of Kafka or of an earlier release is empty.
+/// Asks the controller `id` for its problems, because tools often cannot reach it. Returns them as
+/// tagged fields, or `None` if its address is unknown. A controller of Kafka or of an earlier
+/// release reports nothing.
+///
+/// If the controller refuses the connection or does not answer, that is returned as its problem.
 async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> Option<UnknownTags> {
     let endpoint = description.voters.get(id)?.endpoint_for(call.context.quorum.listener())?;
     let address = host_port(&endpoint.host, endpoint.port);
@@ -172,6 +178,7 @@ async fn ask_for_report(call: &Call, description: &Description, id: NodeId) -> O
     let problem = match why {
         Some(why) => {
             let text = format!("the active controller cannot make a new connection to it: {why}");
+            // `strands` names the nodes that could not come back if they were stopped now.
             Problem { strands: Some(AffectedNodes::All), ..Code::ConnectionRefused.problem(text) }
         }
         None => {

@@ -179,6 +179,8 @@ fn described(
     let (start_offset, leader_epoch) =
         if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };
 
+    // The lag is -1 if it is unknown. If the partition's leader gave an error instead of its latest
+    // offset, the partition gets that error.
     let latest = if has_lag(partition) { latest } else { None };
     let lag = match latest {
         None => NONE,

@@ -70,6 +70,7 @@ pub(crate) async fn handle(
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in visible {
         pause_if_due().await;
+        // The cursor's partition applies only to the cursor's topic, which can only be the first.
         let start = if name == first_topic { first_partition } else { 0 };
         first_partition = 0;
 

@@ -81,7 +81,8 @@ async fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Ses
     }
 }
 
-/// Builds the session of the client on whose behalf a broker sends requests.
+/// Builds the session of the client on whose behalf a broker sends requests. The principal and the
+/// address are the client's, from the envelope. The listener is that of the broker's connection.
 pub(in crate::api) fn session(
     call: &Call,
     request: &EnvelopeRequest,
@@ -106,14 +107,17 @@ pub(in crate::api) fn session(
         by_follower: Default::default(),
         stream: Default::default(),
         client_id: Default::default(),
-        // The mute is unused: the throttle time is in the response, and the client's broker applies it.
+        // Nothing is muted here: the throttle time is in the response, and the client's broker
+        // applies it.
         mute: Default::default(),
         is_long: Default::default(),
         long_response: Default::default(),
         collected: Default::default(),
         alive: Arc::default(),
+        // A flag that is set if the inner request finds no active controller on this node.
         misdirected: Some(Arc::default()),
         successor: Default::default(),
+        // This marks only a session that replaces the broker's own for a whole connection.
         is_on_behalf: false,
         watched: call.session.watched.clone(),
         usage: Default::default(),

@@ -61,6 +61,9 @@ const ROUTINE_MS: Millis = 100;
 
 /// Starts a Fetch: copies what it needs out of the request, and returns the future that finds the
 /// fetch session, reads the partitions and builds the response.
+///
+/// A Vltava follower can keep several fetches under way on one connection, which is called a
+/// stream. Each fetch is shown to the connection's stream as soon as it arrives.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {
@@ -78,6 +81,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let forgotten =
         if continues_stream { Vec::new() } else { forgotten_partitions(&call, &request) };
     let session = session_request(&call, &request, &limits, continues_stream);
+    // The metrics count the fetches of followers and of consumers separately.
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
     // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
@@ -88,6 +92,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         if limits.streams() && !call.session.stream.is_intact() {
             return refuse(&call, fetch_stream::ENDED);
         }
+        // If there are many partitions, give the thread's other tasks a turn.
         pause_among(wanted.len() + forgotten.len()).await;
 
         let now = call.context.clock.monotonic();
@@ -115,6 +120,7 @@ async fn serve(
     plan: &mut Plan,
     explains_gaps: bool,
 ) -> Answer {
+    // `pause_among` gives the thread's other tasks a turn if there are many partitions.
     pause_among(plan.wanted.len()).await;
     if limits.follower.is_none()
         && let Some(throttle_ms) = throttle_if_over_quota(call)
@@ -146,6 +152,7 @@ async fn serve(
     let (session_id, included) = {
         let outcomes: SmallVec<[_; 8]> = reads.iter().map(Read::outcome).collect();
         if limits.streams() {
+            // An error in any partition ends a follower's stream of overlapping fetches.
             call.session.stream.note_response(outcomes.iter().any(|outcome| outcome.error));
         }
         call.context.fetch_sessions.finish(plan, session, &outcomes, call.context.clock.monotonic())
@@ -246,8 +253,8 @@ fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
     frame::<FetchRequest>(call.head(), &response)
 }
 
-/// Collects what the fetch session needs to know of a request. `is_ahead` tells that it continues a
-/// stream.
+/// Collects what the fetch session needs to know of a request. `is_ahead` tells that the request
+/// continues a stream, in which a follower has several fetches under way.
 fn session_request(
     call: &Call,
     request: &FetchRequest,
@@ -265,9 +272,11 @@ fn session_request(
         from_follower: limits.follower.is_some(),
         is_ahead,
         read_committed: limits.read_committed,
-        // A follower counts as caught up only as of its last report, so reports must be far more frequent than the lag
-        // limit.
+        // The interval at which idle partitions are read all the same. Each read reports the
+        // follower to the leader, and a follower counts as caught up only as of its last report. So
+        // the interval must be far shorter than `replica.lag.time.max.ms`.
         review_ms: REVIEW_MS.min(config.replica_lag_time_max_ms() / 6),
+        // How long a minor change, such as a new high watermark without records, may be held back.
         // With rack-aware reads, consumers of the follower wait for its high watermark, so it is
         // sent at once.
         routine_ms: if limits.follower.is_some() && !config.has_rack_aware_selector() {

@@ -25,7 +25,8 @@ pub(super) async fn check_permissions(
         return Vec::new();
     }
 
-    // Brokers need one permission on the cluster, whatever they read.
+    // Brokers need one permission on the cluster, whatever they read. That holds for followers, and
+    // for a broker that reads a topic to write it into an Iceberg table.
     if from_follower || call.is_table_writer() {
         let is_allowed = call.may_cluster(&permissions::FETCH_AS_FOLLOWER).await;
         return vec![(!is_allowed).then_some(permissions::FETCH.error); wanted.len()];

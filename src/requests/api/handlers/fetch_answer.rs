@@ -66,6 +66,7 @@ fn fill_in_leaders(call: &Call, partitions: &mut [(&Wanted, &mut Read)]) -> Vec<
     let image = call.context.image.load();
     let mut leaders: Vec<NodeId> = Vec::new();
     for (wanted, read) in partitions {
+        // Only a partition whose error refers the client to the leader has this field.
         let Some(leader) = read.leader() else { continue };
         // This node has no replica of the partition, so only the metadata says who leads it.
         if leader.leader_epoch == NONE
@@ -148,7 +149,9 @@ fn write_topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 /// length and the records. That works because the records are the last field. Only the number of
 /// tagged fields follows, and `data` has none of those if there are records.
 fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
-    // Vltava's own tagged fields, which only followers get.
+    // Vltava's own tagged fields, which only followers get: the position after these records in a
+    // stream of fetches, the offset from which the leader has all tombstones and markers, and what
+    // the leader has removed from its log.
     let removals = read.removals.as_ref().map(|removals| (tag::REMOVALS, removals.encode()));
     let tags = [
         read.sent.map(|sent| (tag::STREAM, sent.encode())),
@@ -157,7 +160,8 @@ fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> 
     ];
 
     let Read { data, slices, .. } = read;
-    // Loaded before the length is written, so that a read error becomes the partition's error.
+    // Records that are copied into the response are read now, before their length is written, so
+    // that a read error can still become the partition's error.
     if let Err(error) = rope.load(slices) {
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         *data = unreadable(data);

@@ -66,10 +66,10 @@ impl Loader<'_> {
     }
 }
 
-/// Returns the view of the replica's log, and opens the log if it is at rest.
+/// Returns the view of the replica's log, and opens the log if it is closed.
 ///
 /// With a `loader` the log is opened in the background, and the result is `None` until that has
-/// ended.
+/// ended. Without one this waits for the disk, and fails if the disk is stuck.
 pub(super) async fn open(
     replica: &Arc<Replica>,
     loader: &mut Option<Loader<'_>>,
@@ -79,17 +79,21 @@ pub(super) async fn open(
     }
 
     if let Some(loader) = loader {
+        // Loads are identified by their offset. `OPENING` stands for the load that opens the log.
         match loader.state(OPENING) {
             State::Running => return Ok(None),
+            // No such load has been started yet.
             State::Needless | State::Needed => {
                 let replica = replica.clone();
                 loader.start(OPENING, async move {
+                    // An error is found again below, at a later call. The result `false` means
+                    // that no records are known to be missing from the page cache.
                     drop(replica.device().unless_stuck(replica.view()).await);
                     false
                 });
                 return Ok(None);
             }
-            // The log is still not open, so open it here, to get the error.
+            // The load has ended, but the log is still not open. Open it here, to get the error.
             State::Ended => {}
         }
     }
@@ -112,6 +116,8 @@ pub(super) async fn read(
         // No batch fits into the response, so the range is made empty.
         range.up_to = range.up_to.min(range.from);
     }
+    // The state of the background load for this offset. `Needed` means that there is none yet, and
+    // that the previous load found the following records missing from the page cache.
     let state = match &loader {
         Some(loader) if range.from < range.up_to => Some(loader.state(range.from)),
         _ => None,
@@ -128,6 +134,8 @@ pub(super) async fn read(
         return found.map(Some);
     }
 
+    // Start a background load, unless one has been tried. It only fills the page cache for a later
+    // read, and returns whether the records after `range` are uncached too.
     if let Some(mut loader) = loader
         && state != Some(State::Ended)
     {

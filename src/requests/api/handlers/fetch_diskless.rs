@@ -30,7 +30,8 @@ pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Replaces the references in `read` with the real batches, as far as their objects are cached and
-/// `room` allows.
+/// the space left in the response (`room`) allows. It also corrects `counted_bytes`, which is what
+/// the partition counts towards the fetch's `min_bytes`.
 ///
 /// If the first object is still being downloaded, the result has no records, and `download` is set
 /// to a channel that signals the end of downloads.
@@ -57,28 +58,32 @@ pub(super) fn resolve(
     let downloads = diskless.downloads();
     match diskless.resolve_cached(&references, (limit.min(room.left), room.min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
-            // Either the first object is still loading, or the response has no room, and then the
-            // partition counts as full. New records in it must not wake the waiting fetch.
+            // Either the first object is still loading, or the response has no room. In the second
+            // case the partition counts as full. Clearing `end` keeps new records in the partition
+            // from waking the waiting fetch, which could not send them.
             read.end = None;
             read.is_behind = false;
             read.counted_bytes = if is_loading { 0 } else { limit };
             if is_loading {
                 read.source = Source::Remote;
+                // Try again after a pause: the cache may get free space without a download ending.
                 read.withheld_until = Some(Instant::now() + PAUSE);
                 *download = Some(downloads);
             }
             read
         }
         Ok(Resolved { batches, is_cut, .. }) => {
-            // The partition has reached its limit if the batches were cut, or the references before
-            // them.
+            // The partition has reached its limit if batches were left out here, or references in
+            // the read of the log, which then counted more bytes than it returned. A full partition
+            // counts as its whole limit, because waiting would not bring more.
             let is_full = is_cut || read.counted_bytes > references.len();
             read.counted_bytes = if is_full { batches.len().max(limit) } else { batches.len() };
             read.slices = vec![RecordsSlice::in_memory(batches.into())];
             read
         }
-        // Read the same records from the remote segment. After a crash, a log may again have a local segment whose
-        // shared objects are deleted.
+        // The objects cannot be read, but tiered storage has a copy of the same records, so the
+        // caller reads that. This happens after a crash, when a log may again have a local segment
+        // whose shared objects are deleted.
         Err(_) if is_copied(replica, wanted) => {
             read.source = Source::Remote;
             read.counted_bytes = 0;

@@ -155,8 +155,9 @@ impl Follower {
             unanswered: self.unanswered.unwrap_or(0),
         };
 
-        // If this log lacks records before its start that an in-sync follower still has, another
-        // replica should lead.
+        // `missing` are offsets before this log's start that nothing is known to have deleted, so
+        // this replica may have lost them. If an in-sync follower's log starts early enough to have
+        // some of them, this replica gives up the leadership.
         let missing = replica.shared_view().missing_start();
         if missing.is_some_and(|missing| (0..missing.end).contains(&wanted.log_start_offset))
             && self.is_in_sync(replica)
@@ -166,6 +167,8 @@ impl Follower {
 
         match replica.follower_fetched(&progress, now) {
             Ok(proposes_isr_change) => {
+                // The follower's progress changes the in-sync set: have that sent to the
+                // controller.
                 if proposes_isr_change {
                     call.context.partitions.note_proposal(replica.id);
                 }

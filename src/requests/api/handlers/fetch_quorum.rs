@@ -57,6 +57,7 @@ pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
     // The request must name exactly one partition: that of the metadata log.
     let [topic] = &request.topics[..] else { return refused(ErrorCode::InvalidRequest) };
     let [partition] = &topic.partitions[..] else { return refused(ErrorCode::InvalidRequest) };
+    // From version 13 on topics are named by id, and the metadata log has the fixed id 1.
     let names_metadata_log = if call.version >= 13 {
         topic.topic_id == Uuid::ONE
     } else {

@@ -357,12 +357,14 @@ pub(in crate::api) async fn decrypt_all(mut reads: Vec<Read>) -> Vec<Read> {
         match decrypted.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into())) {
             Ok(slices) => read.slices = slices,
             Err(error) => {
-                // A key that Vault has not given is reported once, and not for each retry of each client.
+                // This error means that Vault has not given the key. That is logged once elsewhere,
+                // and must not be an error in the log for each retry of each client.
                 if error.code() == ErrorCode::KafkaStorageError && matches!(error, Error::Api(_)) {
                     tracing::debug!(%error, "the log cannot be read");
                 } else {
                     tracing::error!(%error, "the log cannot be read");
                 }
+                // The error is still counted in the topic's metrics (`traffic`).
                 let traffic = read.traffic.take();
                 *read = Read::failed(read.data.partition_index, error.code());
                 read.traffic = traffic;
@@ -431,6 +433,8 @@ async fn try_read(
 
     // The offsets go into the response even if there are no records.
     read.data.high_watermark = match limits.follower {
+        // If the log ends with a gap in its offsets, a follower in that gap is not told a high
+        // watermark beyond its own end.
         Some(_) => view.high_watermark_for_follower(from),
         None => view.high_watermark(),
     };
@@ -442,12 +446,13 @@ async fn try_read(
         return Ok(());
     }
 
+    // `up_to` is the end of the records that this reader may see: see the table in the header.
     let up_to = view.offset(limits.watch());
     read.data.aborted_transactions = limits.read_committed.then(Vec::new);
     read.leader_epoch = leader_epoch;
     read.end = Some(up_to);
-    // A shortcut for a reader at the end of the log: each response with records is followed by such
-    // a request.
+    // A shortcut for a reader at the end of the log, which is frequent: each response with records
+    // is followed by such a request. A follower's stream needs `read.sent`, which is set below.
     if from == up_to && from == view.log_end_offset() && !limits.streams() {
         read.remainder = Remainder::Nothing;
         read.next_offset = from;
@@ -478,8 +483,8 @@ async fn try_read(
         read.data.aborted_transactions = Some(list_aborted(replica, &found, from).await?);
     }
 
-    // A partition whose records were cut off by a limit counts as full: waiting would not bring
-    // more.
+    // `counted_bytes` is what the partition counts towards `min_bytes`. If a limit has cut off its
+    // records, it counts as full: waiting would not bring more.
     let is_cut = found.next_offset < up_to;
     read.counted_bytes = if is_cut {
         found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0))
@@ -487,13 +492,16 @@ async fn try_read(
         found.len()
     };
 
-    // Note what a later round of this fetch, or the next fetch, can expect to find.
+    // The reader is behind if later segments exist, so that its next fetch will find more at once.
     read.is_behind = is_cut
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
+    // A partition with nothing left is not read again until it changes.
     read.remainder =
         if found.is_empty() && !is_cut { Remainder::Nothing } else { Remainder::Unknown };
+    // If there is no record, the offsets from `from` to `gap_end` are known to have none.
     read.gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
+    // In a stream, the next read goes on after these records without waiting for the follower.
     read.sent = limits.streams().then(|| stream_position(&view, found.next_offset));
     read.next_offset = found.next_offset;
 
@@ -532,9 +540,10 @@ fn stream_position(view: &PartitionView, end: Offset) -> Sent {
     Sent { end, epoch: view.epoch_for_offset(end - 1).unwrap_or(NONE) }
 }
 
-/// Completes the result for a partition whose local log cannot give the records at `from`. If
-/// remote storage may have them, that is noted in `read.source` for `fetch_remote`, and is no
-/// error.
+/// Completes the result for a partition whose local log cannot give the records at `from`.
+///
+/// If the records have moved to remote storage, or are damaged and may have a copy there, that is
+/// noted in `read.source` for `fetch_remote`, and is no error. Other errors are returned.
 fn handle_read_error(
     read: &mut Read,
     replica: &Replica,

@@ -134,7 +134,8 @@ impl RemoteReads {
             return read;
         }
 
-        // Taking the end keeps new local records in this partition from waking the waiting fetch.
+        // `read.end` is the end of the records that this reader may see. Clearing it keeps new
+        // local records in this partition from waking the fetch, which waits for older ones.
         let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
         let context = &call.context;
         let from = wanted.fetch_offset;
@@ -150,12 +151,15 @@ impl RemoteReads {
             }
             return Read::refused(replica, wanted.partition, replica.report_damage(from, error));
         }
+        // The reader may not see the records at its offset yet.
         if from >= up_to {
             return read;
         }
 
+        // One partition gets at most half of the remote bytes that a response may have.
         let max_bytes =
             usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes).min(BYTES_MAX / 2);
+        // Start a remote read of this range, or take its result if it has ended.
         let order = Order { from, up_to, max_bytes, read_committed: limits.read_committed };
         match remote {
             Ok(remote) => waiting.take(call, remote, replica.id, order, room, read),
@@ -194,8 +198,10 @@ impl RemoteReads {
     }
 
     /// Returns the time until which the fetch waits after a read pass, by the table at the top of
-    /// this file, or `None` if it has no remote partition. `deadline` is the end of the request's
-    /// own wait.
+    /// this file, or `None` if it has no remote partition.
+    ///
+    /// `deadline` is the end of the request's own wait (`max_wait_ms`), and `waiting.deadline` is
+    /// the end of `remote.fetch.max.wait.ms`.
     pub(in crate::api) fn wait_end(
         &mut self,
         reads: &[Read],
@@ -208,6 +214,8 @@ impl RemoteReads {
             reads.iter().partition(|read| matches!(read.source, Source::Local));
         let counted_bytes: usize = local.iter().map(|read| read.counted_bytes()).sum();
         let is_awaiting = waiting.awaited().next().is_some() || waiting.download.is_some();
+        // While a remote read is running, a response without records is not enough even if
+        // `min_bytes` is 0.
         let is_enough = counted_bytes >= limits.min_bytes && (counted_bytes > 0 || !is_awaiting);
 
         // There are enough local records, or something that must be reported at once.
@@ -295,6 +303,7 @@ impl Waiting {
     ) -> Read {
         let readers = &call.context.readers;
         let key = (id, order.from);
+        // `self.bytes` are the remote bytes that this read pass has taken or is waiting for.
         let left = room.left.min(BYTES_MAX.saturating_sub(self.bytes));
 
         let tracked = self.reads.remove(&key).map(|tracked| tracked.read);
@@ -304,7 +313,7 @@ impl Waiting {
             None if left == 0 && (self.bytes > 0 || !room.min_one) => return read,
             None => match readers.start(remote, order) {
                 Ok(started) => started,
-                // No read may start now. A later pass tries again.
+                // No remote read may start now. A later pass tries again after the pause.
                 Err(pause_ms) => {
                     let pause = Duration::from_millis(pause_ms.clamp(1, 1_000).unsigned_abs());
                     read.withheld_until = Some(Instant::now() + pause);
@@ -320,6 +329,7 @@ impl Waiting {
                 ReadStatus::Awaited
             }
             Some(Ok(records)) => {
+                // Records that do not fit into this response are left for a later request.
                 let is_taken = fill(&mut read, &records, &order, Room { left, ..room });
                 self.bytes += read.bytes();
                 if is_taken { ReadStatus::Taken } else { ReadStatus::Left }

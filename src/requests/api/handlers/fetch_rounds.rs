@@ -71,8 +71,8 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
     };
     let begun = Instant::now();
     let mut has_waited = false;
-    // The oldest request of a follower's stream must make way when too many are waiting, or the
-    // stream has broken.
+    // In a follower's stream several fetches wait in line, and only the oldest reads. It must be
+    // answered at once if too many are waiting behind it, or if the stream has broken.
     let must_answer = || limits.streams() && call.session.stream.must_answer_oldest();
     let mut now = call.context.clock.monotonic();
 
@@ -97,6 +97,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
         }));
         deadline::until(wait_end, rounds.remote.ended_or(news)).await;
 
+        // Add the partitions of the session that have changed during the wait.
         now = call.context.clock.monotonic();
         call.context.fetch_sessions.extend(plan, now);
     }
@@ -120,6 +121,7 @@ impl Rounds<'_> {
 
         let counted_bytes: usize = reads.iter().map(Read::counted_bytes).sum();
         let is_enough = counted_bytes >= limits.min_bytes && !awaits_disk;
+        // If some partitions are in remote storage, their rules decide how long to wait.
         let end = match self.remote.wait_end(reads, limits, begun + wait) {
             Some(end) => end,
             None if is_enough || plan.is_empty || reads.iter().any(Read::ends_wait) => return None,
@@ -136,6 +138,7 @@ impl Rounds<'_> {
     /// Reads the partitions of `plan` once, in order, and leaves the results in `self.reads`.
     async fn read_round(&mut self, plan: &mut Plan, now: Millis) {
         // Check the permissions of the partitions that have joined the plan since the last round.
+        // `steps` has an entry for each partition that was checked before.
         let unchecked = &plan.wanted[self.steps.len()..];
         if !unchecked.is_empty() {
             let refusals =
@@ -219,6 +222,7 @@ impl Rounds<'_> {
         let waiters = replica.waiters();
         let watch = limits.watch();
         interest.subscription.take_if(|subscription| !subscription.is_for(waiters, watch));
+        // A reader's first read goes to the file, so that damage there is found.
         // A reader that was subscribed already may be served from the latest batches in memory.
         let room = Room { from_memory: interest.subscription.is_some(), ..room };
         let subscription = interest
@@ -249,6 +253,7 @@ impl Rounds<'_> {
         if let Some(follower) = limits.follower {
             follower.charge(call, replica, read.bytes());
         }
+        // Tell the subscription how far this read has seen, so that only later records are news.
         if let Some(end) = read.end {
             subscription.end_read(end);
         }
@@ -272,14 +277,17 @@ impl Rounds<'_> {
     ) {
         let Some(follower) = self.limits.follower else { return };
         let read = &mut self.reads[index];
-        // Only a request that has just arrived brings a follower in sync: its log may have failed during the wait.
+        // A follower outside the in-sync set is reported only in the first round, just after its
+        // request has arrived. During a wait its log may have failed, and an old position must not
+        // bring it into the set.
         let may_report = self.is_first || follower.is_in_sync(replica);
         let mut log_end = wanted.fetch_offset;
 
+        // There is nothing to report after an error, or if the follower's log has diverged.
         if let Some((leader_epoch, leader_end)) = read.leader_end() {
             if follower.streams() {
-                // A stream reports positions when its requests arrive, so here it only notes the
-                // partition.
+                // A stream reports positions when its requests arrive. Here it only notes that the
+                // partition was read, and returns the offset that the follower has confirmed.
                 log_end = self.call.session.stream.note_read(replica.id, wanted).unwrap_or(log_end);
             } else if may_report && !self.steps[index].has_reported {
                 self.steps[index].has_reported = true;
@@ -292,6 +300,8 @@ impl Rounds<'_> {
         }
 
         read.is_awaited = follower.is_awaited(replica);
+        // An idle partition is not read again until it changes, and so would not be reported again.
+        // Keep it from becoming idle while the leader needs another report from this follower.
         if read.remainder == Remainder::Nothing && !follower.is_settled(replica, log_end, now) {
             read.remainder = Remainder::Unknown;
         }

@@ -128,17 +128,19 @@ impl Stream {
 }
 
 impl State {
-    /// Takes the positions (`named`) that a request of the stream confirms, and reports the
-    /// follower's position to each partition that was read or confirmed since its last report. An
-    /// error means that the stream cannot go on.
+    /// Stores the positions (`named`) that a request of the stream confirms. Then reports the
+    /// follower's position to each partition that was read or confirmed since its last report
+    /// (`due`). An error means that the stream cannot go on.
     fn confirm(
         &mut self,
         call: &Call,
         follower: &Follower,
         named: Vec<Wanted>,
     ) -> Result<(), ErrorCode> {
+        // One more request of the stream has no response yet.
         self.waiting += 1;
-        // The follower may have left this connection, and reported later positions on another.
+        // If its fetch session has ended, the follower may have left this connection, and reported
+        // later positions on another.
         if !call.context.fetch_sessions.has(follower.session_id()) {
             return Err(ENDED);
         }

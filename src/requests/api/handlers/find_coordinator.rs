@@ -128,6 +128,7 @@ async fn find(call: &Call, key_type: i8, key: String, topic: &mut Topic) -> Coor
         node_id: leader.id,
         host: endpoint.host.clone(),
         port: i32::from(endpoint.port),
+        // Even without an error the message is set: to the code's name, "NONE".
         error_message: Some(ErrorCode::None.name().into()),
         ..Coordinator::default()
     }

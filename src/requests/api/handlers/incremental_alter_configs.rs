@@ -58,6 +58,8 @@ pub(crate) async fn handle(
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
     let validates_broker_settings = config_changes::validates_broker_settings(&call);
+    // Log levels need `AlterConfigs` on the cluster at a broker, and `ClusterAction` at a
+    // controller.
     let logger_permission = if validates_broker_settings {
         &permissions::INCREMENT_CONFIGS
     } else {
@@ -77,7 +79,8 @@ pub(crate) async fn handle(
         topic_rules::refuse_settings(&call.context, resources, results, check_incremental_rules)
             .await;
 
-    // Log levels get their result here. `Ok(None)` marks a resource for the controller.
+    // Check that masks and the schema registry stay intact. Log levels are then changed, and get
+    // their result here. `Ok(None)` marks a resource for the controller.
     let mut local_results = Vec::with_capacity(resources.len());
     for (resource, result) in resources.iter().zip(results) {
         local_results.push(match result.and_then(|()| check_protections(&call, resource)) {
@@ -180,6 +183,9 @@ fn answer_logger(
 
 /// Validates the changes of one resource. If they are this node's own settings or the brokers'
 /// defaults, and this node can validate them, returns the configuration that would result.
+///
+/// A broker can validate these settings (`validates_broker_settings`). A controller lacks the
+/// brokers' configuration files, so it validates only its own TLS settings.
 fn validate(
     config: &Config,
     image: &Image,
@@ -207,6 +213,7 @@ fn validate(
     }
 
     let name = resource.resource_name.as_str();
+    // Deleting a TLS setting is the way back for a node that is cut off, so it is not checked.
     let not_deleted = changes.iter().filter(|change| change.operation != Operation::Delete);
     let sets_own_tls =
         config_changes::sets_own_tls(config, name, not_deleted.map(|change| change.name));

@@ -42,7 +42,8 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
         if !granted {
             return Err(permissions::INIT_PRODUCER.error);
         }
-        // Only validated: a producer without a transactional id always gets a new id.
+        // The producer id and epoch in the request are only validated: a producer without a
+        // transactional id always gets a new id.
         current_producer(request)?;
         let producer_id = call.context.producer_ids.next(&call.context).await?;
         let first_epoch = 0;
@@ -53,12 +54,15 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
     if request.enable2_pc {
         call.check(&permissions::INIT_TWO_PHASE, id).await?;
     }
+    // The id and epoch of a producer that continues after an error (KIP-360).
     let expected = current_producer(request)?;
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
     let timeout_ms = timeout_ms(call, request)?;
 
+    // `fresh_id` is `None` at first. If the coordinator needs a new producer id, `ask` gets one and
+    // sends the request again with it.
     let reply = ask(call, id, |fresh_id| TransactionRequest::Init {
         transactional_id: id.to_owned(),
         timeout_ms,

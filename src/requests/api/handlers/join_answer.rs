@@ -46,10 +46,12 @@ fn framed(head: Head, response: JoinGroupResponse) -> Answer {
     }
 }
 
-/// Encodes a response in which each large metadata is a piece of its own.
+/// Encodes a response as a list of pieces. Each large metadata of a member is a piece of its own,
+/// which shares the group's memory instead of being copied.
 ///
 /// The members are the last field of the response, and the metadata is the last field of a member.
-/// So both are encoded empty by the generated codec first, and then replaced.
+/// So the generated codec encodes each of them as empty. `replace_empty` then overwrites that empty
+/// field and the tag count behind it with the real length. The content and the tag count follow.
 fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, EncodeError> {
     let version = head.version;
     let members = std::mem::take(&mut response.members);

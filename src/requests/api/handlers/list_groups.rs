@@ -13,8 +13,9 @@ use vltava_groups::request::{GroupReply, GroupRequest};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 
-/// Collects the groups of all shards. A caller who may not describe the cluster sees only the
-/// groups that it may describe.
+/// Collects the groups of all shards, which are the partitions of `__consumer_offsets` that this
+/// node coordinates. A caller who may not describe the cluster sees only the groups that it may
+/// describe.
 pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
     let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS).await;
     let mut listed = ListGroupsResponse::default();

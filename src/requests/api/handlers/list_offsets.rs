@@ -248,8 +248,8 @@ async fn find(
         _ => replica.check_leader(wanted.current_leader_epoch)?,
     }
 
-    // A schema registry answers "not found" once it has read up to this offset, so a replaced leader must not return a
-    // stale one.
+    // A schema registry reads its topic up to this offset before it answers that a schema does not
+    // exist. A replaced leader's offset would be too low, so the leadership is confirmed first.
     let is_registry = call.client_id.as_deref().is_some_and(|id| id.starts_with(CLIENT_PREFIX));
     if is_registry && !replica.still_leads().await {
         return Err(ErrorCode::NotLeaderOrFollower);
@@ -266,8 +266,9 @@ async fn find(
 
     let parts = (&*call.context.partitions, &call.context.readers);
     let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
-    // Encrypted records must not get into an Iceberg table. This is checked after the end is known,
-    // so that no record before that end can have been encrypted meanwhile.
+    // A broker that writes the topic to an Iceberg table reads up to this offset, and encrypted
+    // records must not get into a table. Encryption is checked after the offset is known, so that
+    // no record before the offset can have been encrypted since the check.
     if call.is_table_writer() && found.is_ok() && is_encrypted(&replica).await? {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -291,7 +292,8 @@ async fn end_without_opening(call: &Call, replica: &Arc<Replica>) -> Option<Offs
 }
 
 /// Finds the offset for a `timestamp` or a special value in the replica's log. `from_client` is set
-/// for consumers, which see only committed records.
+/// for consumers, which see only committed records. `parts` are the node's partition table and its
+/// readers of remote storage, which a search by time needs.
 async fn look_up(
     parts: Parts<'_>,
     replica: &Arc<Replica>,
@@ -341,6 +343,7 @@ async fn look_up(
             if !knows_committed && found.is_none_or(|found| found.offset >= end) {
                 return Err(ErrorCode::OffsetNotAvailable);
             }
+            // A record at or after `end` is not visible to the caller, and counts as not found.
             Ok(below(found, end))
         }
     }
@@ -379,6 +382,8 @@ async fn search(
         let local = view.clone();
         let found = replica.device().run(move || local.offset_for_max_timestamp()).await?;
         return match found.map_err(|error| error_code(&error))? {
+            // A diskless log has only the batches' headers, so the record is looked up in the
+            // object store.
             Some(batch) if replica.is_diskless() => {
                 let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
                 Box::pin(diskless.find_record(view, batch, batch.timestamp)).await

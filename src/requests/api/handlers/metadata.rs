@@ -49,7 +49,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     }
 
     // A tool may ask for the names of the topics that it may not describe, if it may describe the
-    // cluster.
+    // cluster. An empty tagged field in the response tells it that this was granted.
     let mut unknown_tags = UnknownTags::default();
     let lists_hidden = request.unknown_tags.get(tag::HIDDEN_TOPICS).is_some()
         && call.may_cluster(&permissions::METADATA_OPERATIONS).await;
@@ -185,7 +185,8 @@ async fn some_topics(
     topics: &[MetadataRequestTopic],
     may_create: bool,
 ) -> Vec<MetadataResponseTopic> {
-    // With a policy server, ask about all topics at once. Each name counts as one reference.
+    // If a policy server decides on permissions, ask it about all topics at once. The 1 is how
+    // often the request names the topic.
     let names = topics.iter().filter_map(|topic| Some((requested_name(topic)?, 1)));
     call.prefetch_decisions(&permissions::METADATA, names).await;
 
@@ -196,8 +197,8 @@ async fn some_topics(
     for topic in topics {
         // Yields to other tasks, because there may be a million topics.
         pause_if_due().await;
-        // The key leaves out a name beside an id, or a million names could request the same topic a
-        // million times.
+        // Skip repeated topics. If an entry has an id, `requested_name` ignores its name. Otherwise
+        // a million names beside one id could request the same topic a million times.
         if !seen.insert((topic.topic_id, requested_name(topic))) {
             continue;
         }
@@ -221,7 +222,8 @@ async fn some_topics(
     if may_create && !missing.is_empty() && call.context.config.load().auto_create_topics_enable() {
         let (allowed, denied) = creatable(call, missing).await;
         if !allowed.is_empty() {
-            // The permissions of CreateTopics apply here too.
+            // The permissions of CreateTopics apply here too, and so does the quota on new
+            // partitions. The 0 makes that quota refuse creations in every version of the API.
             failed = auto_create::create(call, allowed, call.mutations(0)).await;
             image = call.context.image();
         }

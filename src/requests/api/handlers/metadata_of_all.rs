@@ -107,7 +107,9 @@ async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     Ok(Outgoing { head, tail: vec![Part::Shared(body)], errors })
 }
 
-/// Returns the shared body for `basis`, and builds it if there is none.
+/// Returns the encoded response for `basis`, which is all that the response depends on, from the
+/// cache. Builds it if it is not there. The body lacks the throttle time, and comes with the counts
+/// of its error codes.
 fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
     // Other callers wait for the lock meanwhile, instead of building the same body.
     let mut kept = call.context.shared_metadata.0.lock();
@@ -115,7 +117,7 @@ fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
         return Ok(body.clone());
     }
 
-    // Make room: drop the bodies of older images, and then the oldest.
+    // Make room: drop the bodies for other metadata images, and then the oldest bodies.
     kept.retain(|(cached, _)| cached.has_same_image(&basis));
     let surplus = kept.len().saturating_sub(KEPT_MAX - 1);
     kept.drain(..surplus);
@@ -131,6 +133,7 @@ fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
     let mut writer = Writer::with_capacity(256);
     metadata::response(call, image, topics).encode(&mut writer, call.version)?;
     let errors = writer.take_errors();
+    // Cut off the throttle time, which is the first field and differs between clients.
     let start = if call.version >= THROTTLE_SINCE { size_of::<i32>() } else { 0 };
     let body = (writer.into_buffer().freeze().slice(start..), errors);
     kept.push((basis, body.clone()));

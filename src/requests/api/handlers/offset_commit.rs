@@ -31,10 +31,12 @@ pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> Offs
     }
 
     let has_ids = call.version >= 10;
+    // `vltava undo` marks its request with a tagged field, which counts only with topic names.
     let undo_tag = if has_ids { None } else { request.unknown_tags.get(tag::UNDO) };
     let restores = undo_tag.is_some();
-    // Without the details of the restoration, a commit could hit another topic of the same name.
-    // Tools of release 0.2.0 send an empty field.
+    // The field describes the restoration. If it cannot be read, the commit could hit another topic
+    // of the same name, so it is refused. An empty field is accepted: tools of release 0.2.0 send
+    // it.
     if undo_tag.is_some_and(|json| !json.is_empty() && decode::<Restoring>(json).is_err()) {
         return request.refused(ErrorCode::InvalidRequest);
     }
@@ -82,6 +84,8 @@ pub(in crate::api) async fn remove_refused<R: CommitRequest>(
     });
     let denied = call.denied(permission, names).await;
 
+    // The closure returns a topic or its error. `remove_refused` then checks the topic's
+    // partitions.
     request.remove_refused(|name, id| {
         if has_ids {
             *name = image.topics.by_id(*id).ok_or(ErrorCode::UnknownTopicId)?.name.as_ref().into();

@@ -164,7 +164,8 @@ async fn wait_for_reply(
     }
 
     loop {
-        // No timeout for a partition with a single replica: it either responds in time, or waits for free disk space.
+        // A partition with a single replica has no follower to wait for, and gets no timeout: it
+        // either responds in time, or waits for free disk space.
         let deadline = if replica.is_alone() { None } else { Some(deadline) };
         let next_check = Instant::now() + CHECK_EVERY;
         let wake_at = deadline.map_or(next_check, |deadline| deadline.min(next_check));
@@ -172,6 +173,8 @@ async fn wait_for_reply(
             return reply.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
 
+        // No reply yet. The disk is stalled if a write has waited for seconds while another disk
+        // works, and hung if it has not responded for `log.dir.response.timeout.ms`.
         let device = replica.device();
         let is_hung = device.health() == Health::Hung;
         if is_hung && !replica.leads() {
@@ -257,6 +260,8 @@ fn start(
         // producers retry.
         granted = granted.and(Err(ErrorCode::KafkaStorageError));
     }
+    // `terms` is what all batches of the request have in common. The schema registry has not been
+    // asked for its latest schemas on behalf of this request yet.
     let terms = Terms {
         acks,
         transactional_id: transactional_id.as_ref(),
@@ -267,6 +272,8 @@ fn start(
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
     let mut topics = SmallVec::<[TopicBatches; 1]>::new();
+    // `slice` limits how long the request may occupy this thread. What is left after it is
+    // deferred.
     let mut slice = TimeSlice::default();
     let mut deferred_topics = Vec::new();
     for (index, topic) in request.topic_data.iter_mut().enumerate() {
@@ -278,9 +285,9 @@ fn start(
         }
     }
 
-    // A large request, or one for a diskless topic (`collected`), frees its frame as soon as its
-    // batches are written or uploaded. The topic names borrow from the frame, and would keep it in
-    // memory, so they are copied.
+    // The request's frame should be freed as soon as its batches are written or uploaded, if it is
+    // large or has batches of a diskless topic (`collected` counts their bytes). The topic names
+    // borrow from the frame, and would keep it in memory, so they are copied.
     if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
         for topic in topics.iter_mut() {
             topic.name = Text::from(topic.name.as_str());
@@ -311,6 +318,7 @@ fn start(
             return if all_appended { Answer::Nothing } else { Answer::Close };
         }
 
+        // The client is throttled for its bytes or for its thread time, whichever takes longer.
         let throttle_ms = throttle_ms.max(call.charge_time());
         let throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
         if all_appended {
@@ -332,6 +340,8 @@ async fn wait_for_all(
     is_long: bool,
 ) -> bool {
     let mut all_appended = true;
+    // Before a sequence error is sent, `wait` confirms that this node still leads. That can take
+    // seconds, so after one failure this flag keeps it from trying for the other partitions.
     let mut leadership_confirmed = true;
     for TopicBatches { name, topic_id, partitions } in topics {
         for batch in partitions.iter_mut() {
@@ -343,8 +353,8 @@ async fn wait_for_all(
                 if let BatchState::Sent { sequence, .. } = batch { *sequence } else { None };
             all_appended &= batch.wait(deadline, &mut leadership_confirmed).await;
 
-            // Keep track of refusals, so that no later batch of the producer overtakes a refused
-            // one.
+            // Remember a refused batch, so that no later batch of the producer overtakes it. An
+            // appended batch settles the producer's refusals up to its sequence number.
             match batch {
                 BatchState::Refused(response) => {
                     note_failure(call, name.as_str(), *topic_id, sequence, response)
@@ -392,7 +402,8 @@ fn start_topic(
     } else if has_name && !acls_allow_write(call, name, topic.partition_data.len()) {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
     } else {
-        // The ACLs allow the write, but the schema registry's topic has a check of its own.
+        // The ACLs allow the write. But whoever writes to the schema registry's topic could remove
+        // masks, and so must be allowed to see all masked fields.
         terms.granted = terms.granted.and_then(|()| call.check_schemas_write(name));
     }
 
@@ -514,7 +525,8 @@ fn start_partition(
 /// check that has begun earlier.
 ///
 /// A batch whose check cannot end at once is returned as deferred. After an error the batch is
-/// still in `data`.
+/// still in `data`. The error may come with the replica, from which the response takes the current
+/// leader.
 fn try_start_partition(
     call: &Call,
     name: &str,
@@ -580,7 +592,8 @@ fn admit(
             refused(None, if call.version >= 13 { ErrorCode::UnknownTopicId } else { code })
         }
         ErrorCode::UnknownTopicOrPartition if terms.transactional_id.is_some() => {
-            // The topic may have been deleted a moment ago, which is final for a transaction.
+            // If the topic was deleted a moment ago, an older client gets a final error, so that it
+            // gives up its transaction.
             refused(None, lost_topics::refusal(call, name, data.index))
         }
         code => refused(None, code),
@@ -629,6 +642,7 @@ fn send(
 ) -> Result<BatchState, Refused> {
     let bytes = checked.bytes.len();
     let count = checked.header.records_count;
+    // The check has recompressed the records, which the metrics count.
     if checked.is_converted {
         replica.traffic().converted(count);
     }
@@ -644,8 +658,10 @@ fn send(
     let partition = (replica.name.topic.as_str(), replica.id.topic_id, index);
 
     // If an earlier batch of this producer was refused and may come again, this batch must not be
-    // appended before it. With `acks=0` there is no response and so no retry, and no such order.
-    // `is_planted` switches on a deliberate bug, which the simulator must find.
+    // appended before it. `may_overtake` marks that danger: a log that does not know the producer,
+    // and so cannot see the gap in its sequence, then refuses the batch. With `acks=0` there is no
+    // response and so no retry. `is_planted` switches on a deliberate bug, which the simulator must
+    // find.
     append.may_overtake = terms.acks != 0
         && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
         && sequence.is_some_and(|batch| refused_batches::may_overtake(call, partition, batch));
@@ -660,6 +676,7 @@ fn send(
         replica.append(append)
     } else if let Some(diskless) = call.context.partitions.diskless() {
         replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
+            // These bytes now count towards the diskless buffer instead of the request memory.
             call.session.collected.fetch_add(bytes, Ordering::Relaxed);
         })
     } else {
@@ -674,7 +691,7 @@ fn send(
 }
 
 /// Adds to `append` the callback with which the partition verifies a new transaction with its
-/// coordinator (KIP-890).
+/// coordinator (KIP-890). The partition calls it only if the batch begins a transaction there.
 fn attach_verification(
     call: &Call,
     transactional_id: &Arc<str>,
@@ -702,6 +719,8 @@ fn attach_verification(
     let context = call.context.clone();
     let transactional_id = transactional_id.clone();
     let partition = (replica.name.clone(), replica.id.topic_id);
+    // `ended_by` is the epoch of the coordinator that has ended the producer's last transaction in
+    // this partition.
     let verify = Box::new(move |ended_by| -> Verified {
         Box::pin(async move {
             add_or_verify_with_retries(

@@ -87,6 +87,7 @@ async fn check_all(call: &Call, request: &ProduceRequest) -> Grants {
     for topic in topics {
         grants.topics.push(match topic {
             Some((name, count)) if call.may_with_references(&PRODUCE, name, count).await => {
+                // The schema registry's topic also needs the right to see all masked fields.
                 call.check_schemas_topic(&PRODUCE_SCHEMAS, name).await
             }
             Some(_) => Err(PRODUCE.error),

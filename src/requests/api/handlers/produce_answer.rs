@@ -49,7 +49,8 @@ impl ProduceAnswer {
 
     /// Writes a partition whose batch was appended.
     pub(in crate::api) fn partition(&mut self, index: i32, appended: &Appended) {
-        // Index, error, base offset, time, log start; then record errors, message and tags, which are all empty.
+        // The bytes: 0..4 index, 4..6 error code (0), 6..14 base offset, 14..22 append time, 22..30
+        // log start. Then come the record errors, the message and the tags, which are all empty.
         let mut row = [0; 36];
         row[..4].copy_from_slice(&index.to_be_bytes());
         row[6..14].copy_from_slice(&appended.base_offset.to_be_bytes());

@@ -58,9 +58,11 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
         let (message, session_ms) = match step {
             Ok(Progress::Continue(message)) => (message, 0),
             Ok(Progress::Done { message, session_ms }) => (message, session_ms),
-            // Without an answer, the client tries again with the same credentials.
+            // The failure is not the credentials' fault. Closing without an answer makes the client
+            // try again with the same ones.
             Ok(Progress::Failed(failure)) if failure.is_temporary => return Answer::Close,
             Ok(Progress::Failed(failure)) => {
+                // The delay slows down guessing. `last` closes the connection after the answer.
                 tokio::time::sleep(failure_delay(&call.session)).await;
                 return last(refused(&call, ErrorCode::SaslAuthenticationFailed, failure.told));
             }

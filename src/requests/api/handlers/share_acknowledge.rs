@@ -167,6 +167,7 @@ async fn apply_one(
     if !are_valid_batches(&acks.batches, type_max, is_renewal) {
         return Err(ErrorCode::InvalidRequest);
     }
+    // The member must be allowed to read the topic, and the partition must exist.
     topics.check(call, acks.id)?;
 
     if acks.batches.is_empty() {

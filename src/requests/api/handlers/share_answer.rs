@@ -160,7 +160,8 @@ fn write_partition(
     mut data: PartitionData,
     mut slices: Vec<RecordsSlice>,
 ) -> Result<(), EncodeError> {
-    // Loaded before the length is written, so that a read error becomes the partition's error.
+    // Records that are copied into the response are read now, before their length is written, so
+    // that a read error can still become the partition's error.
     if let Err(error) = rope.load(&mut slices) {
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         data.error_code = ErrorCode::KafkaStorageError.code();
@@ -169,7 +170,8 @@ fn write_partition(
 
     let acquired = std::mem::take(&mut data.acquired_records);
     data.write(&mut rope.writer, rope.version)?;
-    // The encoding ends with three bytes: empty records, empty acquired records, no tags.
+    // The encoding ends with three bytes: empty records, empty acquired records, no tags. They are
+    // cut off, and the real fields are written instead.
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - 3);
 

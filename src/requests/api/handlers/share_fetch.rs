@@ -67,6 +67,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     let acquire_mode = request.share_acquire_mode;
     let (session_request, acknowledged) = split(request);
     pause_if_due().await;
+    // Update the member's share session. Its plan lists the partitions to read.
     let mut plan = begin(call, &member, session_request, limits.max_wait).await?;
 
     let partitions = plan.partitions.iter().copied().chain(acknowledged.iter().map(|acks| acks.id));
@@ -92,9 +93,11 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
         taken = acquire(call, &member, &mut plan, topics, &options).await;
         fetch::charge_quotas(call, taken.iter().map(Taken::bytes).sum());
         pause_if_due().await;
+        // Note the results in the session, and keep those that the response must include.
         taken = keep_included(call, &member, &plan, taken)?;
     }
 
+    // The member closes its session with this request.
     if plan.is_last() {
         share_end::end(&call.context, &member);
     }
@@ -116,6 +119,7 @@ async fn acquire(
     let deadline = Instant::now() + options.max_wait;
     loop {
         let count_before = plan.partitions.len();
+        // Add the partitions that have changed. `news` tells of further changes during the wait.
         let news = sessions.lock_shard(member).extend(member, plan);
         if plan.partitions.len() > count_before {
             topics = Topics::authorize(
@@ -133,6 +137,7 @@ async fn acquire(
         let taken =
             share_read::take(call, &acquirer, &plan.partitions, options, deadline, news.as_deref())
                 .await;
+        // `None` means that a partition outside the plan has changed.
         if let Some(taken) = taken {
             return taken;
         }

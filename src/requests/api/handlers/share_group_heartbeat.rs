@@ -86,6 +86,7 @@ pub(in crate::api) enum Unit {
 }
 
 /// Has the share coordinator initialize the state of partitions, and tells the group the result.
+/// `unit` says whether each partition succeeds or fails alone, or all of a topic together.
 pub(in crate::api) async fn initialize(
     context: &Context,
     request: InitializeShareGroupStateRequest,
@@ -108,6 +109,8 @@ pub(in crate::api) async fn initialize(
             refused = %in_brackets(refused),
             "the share coordinator did not initialize the state of all partitions"
         );
+        // An earlier group of this name may have left state with a higher epoch. The group is told
+        // that epoch, so that it can move past it.
         outcome.fenced_by = fenced_by(context, &group_id, &response).await;
     }
 
@@ -160,6 +163,7 @@ async fn fenced_by(
         return None;
     }
 
+    // The refusal does not contain the stored epochs, so read them from the share coordinator.
     let summary = context.share_persister.summary(summary_request(group_id, topics)).await;
     summary
         .results

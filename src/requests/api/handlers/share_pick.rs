@@ -27,7 +27,8 @@ const BATCHES_MAX: usize = 10_000;
 /// The records that a member has acquired, and their batches.
 type Picked = (Vec<AcquiredRecords>, Cleared<Vec<RecordsSlice>>);
 
-/// Acquires records from the batches of `read` for `member`.
+/// Acquires records from the batches of `read` for `member`, within the limits in `order`. Returns
+/// the acquired ranges, and the batches that contain them.
 ///
 /// The batches are offered to the share partition in portions, each with about as many available
 /// records as the member may take, until a portion yields records.
@@ -76,6 +77,8 @@ pub(in crate::api) fn pick(
         acquired = share.acquire(&member.id, &fetched, &order);
         // Other members may hold all these records, and later ones may be available.
         order.from = last + 1;
+        // Give up if the share partition does not point beyond this portion: it has as many records
+        // in flight as it may, or wants earlier ones to be read first.
         if acquired.is_empty() && share.next_fetch_offset().is_none_or(|next| next <= last) {
             break;
         }
@@ -98,9 +101,9 @@ fn batches_with_acquired(
     read.part(&seen)
 }
 
-/// Acquires records from the batches of `read` for `member`, in a group that selects records
-/// individually and so must look into the batches. Returns the acquired ranges, and the batches
-/// that contain them.
+/// Acquires records from the batches of `read` for `member`, in a group with a `selection`: a
+/// delay, an order by key, priorities or a filter. Such a group must look into the batches. Returns
+/// the acquired ranges, and the batches that contain them.
 ///
 /// The share partition is offered as many records as may be in flight.
 pub(in crate::api) async fn select(

@@ -181,6 +181,10 @@ impl Attempt {
 /// Acquires records of `partitions`, or waits for some until `deadline`. The results are in the
 /// order of the partitions.
 ///
+/// Each round subscribes to the partitions' changes and reads the partitions. If that finds enough,
+/// or the time is over, records are acquired and returned. Otherwise, or if the member gets none of
+/// them, the next round follows after a change.
+///
 /// Returns `None` if the wait has ended because `news` reports a change in other partitions of the
 /// session.
 pub(in crate::api) async fn take(
@@ -207,16 +211,16 @@ pub(in crate::api) async fn take(
         let changes = Changes::subscribe(&shares, options).await;
         pause_if_due().await;
 
-        // Only the first attempt tries the shortcut of filling the response from the first
-        // partition alone.
+        // The first round tries to fill the response from the backlog of the first partition alone,
+        // provided that the client accepts a response with a single record (`is_eager`).
         let is_backlog = std::mem::take(&mut tries_backlog)
             && read_backlog(call, &mut attempts[0], options).await;
         let is_enough = is_backlog || read_all(call, &mut attempts, options, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
 
         if (is_enough || is_over) && !(acquirer.is_awaited)() {
-            // Records that a disconnected member acquires count as delivered. Many such members would exhaust their
-            // delivery limit.
+            // The member no longer waits for this response, so nothing is acquired. Its records
+            // would count as delivered, and many such members would exhaust their delivery limit.
             drop(changes);
             // This member may have used up a wake-up, so another waiting member is woken.
             for share in &shares {
@@ -248,7 +252,8 @@ pub(in crate::api) async fn take(
         }
 
         if attempts.iter().any(Attempt::has_moved) {
-            // The records read were aborted, or other members acquired them: yield, and read again.
+            // The offset to read from has changed, because the records that were read are aborted,
+            // or other members have acquired them: yield, and read again.
             tokio::task::yield_now().await;
             continue;
         }
@@ -329,10 +334,11 @@ async fn open(
     attempts
 }
 
-/// Reads a partition if its next few batches have all the records that the member wants, and
-/// returns whether they do. The other partitions then need not be read.
+/// A shortcut for a partition with a backlog: reads its next few batches, and returns whether they
+/// have all the records that the member wants. The other partitions then need not be read.
 async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions) -> bool {
-    // Only records that were never delivered and need no selection are sure to be available.
+    // Only records that were never delivered are sure to be available, and only if the group does
+    // not select records individually, for example by a filter.
     let Some(share) = attempt.open_share() else { return false };
     if share.selection().is_some() {
         return false;
@@ -343,6 +349,8 @@ async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions
     }
 
     let Ok(replica) = call.context.replica(&attempt.id) else { return false };
+    // The member must be able to get all its records from here: they must be in the local log,
+    // within the limit of records in flight, and visible at the member's isolation level.
     if replica.is_diskless() || options.records_max > share.in_flight_max() {
         return false;
     }
@@ -357,6 +365,7 @@ async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions
     let read =
         fetch_read::read(&replica, &attempt.wanted(from, room.left), &options.limits(), room).await;
     attempt.from = Some(from);
+    // The records do not all fit into this first, small read.
     if read.next_offset < end {
         return false;
     }
@@ -364,8 +373,8 @@ async fn read_backlog(call: &Call, attempt: &mut Attempt, options: &FetchOptions
     true
 }
 
-/// Reads each partition from where its next record may be. Returns whether that is enough for a
-/// response.
+/// Reads each partition from where its next available record may be. Returns whether that is enough
+/// for a response: there are `min_bytes`, or an error, or records from remote storage.
 async fn read_all(
     call: &Call,
     attempts: &mut [Attempt],
@@ -400,7 +409,8 @@ async fn read_all(
         };
 
         if matches!(read.source, Source::Remote) {
-            // The member waits for remote storage like for new records, and stops waiting once it has some.
+            // The member waits for remote storage as for new records, so a failed remote read
+            // counts as no records. Remote records are not in `counted_bytes`, and end the wait.
             if read.error().is_some() {
                 continue;
             }
@@ -498,13 +508,15 @@ async fn acquire(
 
     // Twice the stored size leaves room for the header of each masked record. Only acquired batches are sent.
     let bytes_max = 2 * read.bytes();
-    // A group that selects records individually may have to look at more than the member takes.
+    // A group that selects records individually, for example by a filter, may have to look at more
+    // records than the member takes.
     let offsets_max =
         if share.selection().is_some() { share.in_flight_max() } else { order.records_max };
     // Mask before acquiring, or records that cannot be served would use up their deliveries.
     let cleared = match reader_masks.clear(id, &mut read, bytes_max, offsets_max).await {
         Ok(cleared) => cleared,
-        // Share consumers fail on errors that they do not know. The member waits, as for new records.
+        // The records cannot be masked at the moment. Share consumers fail on errors that they do
+        // not know, so none is sent: the member waits, and the read is tried again after a pause.
         Err(masks::WITHHELD) => {
             read.withheld_until = Some(Instant::now() + MASKING_PAUSE);
             return (read, Taken::nothing(id));
@@ -524,6 +536,7 @@ async fn acquire(
         }
     };
 
+    // The metrics count only the batches that are sent.
     read.count_part(&taken.slices);
     if !taken.slices.is_empty() {
         reader_masks.call.note_use(id.topic_id, Use::Reads);

@@ -34,6 +34,7 @@ pub(crate) async fn handle(
         }
     }
 
+    // Only a plug-in could store the description of a topology (KIP-1331), so no group has one.
     if request.include_topology_description {
         for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
             group.topology_description_status = NOT_STORED;

@@ -61,6 +61,7 @@ pub(crate) async fn handle(
             if !missing.is_empty()
                 && let Err(why) = create(&call, missing).await
             {
+                // Add the reason to the response's status about the missing topics.
                 explain(&mut response, &why);
             }
             response
@@ -122,7 +123,8 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
         }
     }
 
-    // A replication factor of -1 leaves the choice to the broker.
+    // A replication factor of -1 leaves the choice to the broker. If the broker's own default is
+    // only 1, the factor stays -1, and the controller chooses.
     for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
         topic.replication_factor = call.context.config.load().added_replication_factor();
     }
@@ -130,6 +132,7 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };
     let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
     let asker = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
+    // The client's quota on new partitions applies. With the 0, it refuses in every version.
     let asker = RequestContext { mutations: call.mutations(0), ..asker };
     let response = forward::ask_for_client(call, request, asker)
         .await

@@ -84,6 +84,8 @@ async fn verify_transaction(
     let context = &call.context;
     let supports = Supports::in_txn_offset_commit(call.version);
     let enabled = context.config.load().transaction_partition_verification_enable();
+    // From version 5 on the coordinator must be asked even without verification, because that adds
+    // the partition to the transaction.
     if !supports.add_partition() && !enabled {
         return Ok(VerificationGuard::Waived);
     }
@@ -103,8 +105,8 @@ async fn verify_transaction(
         supports_epoch_bump: supports.add_partition(),
     };
     let now = context.clock.now();
-    // No verification is needed if the partition knows the transaction already. Otherwise the verification guard is
-    // passed to the append.
+    // The log returns a guard if this write would begin the transaction there. Otherwise it knows
+    // the transaction already, and the write continues it without a guard or a verification.
     let verifying = replica.with_log(move |log| {
         // The epoch of the coordinator that has ended the producer's last transaction here.
         let ended_by = log.producers().ended_by(beginning.producer_id);

@@ -97,6 +97,7 @@ async fn write_if(
     let image = context.image();
     let mut started = Vec::new();
     for marker in request.markers {
+        // The producer, and whether its transaction is committed or aborted.
         let end = end(&marker);
         for topic in marker.topics {
             // The topic may have been deleted and created again since the transaction wrote to it.
@@ -159,8 +160,9 @@ async fn write_if(
     WriteTxnMarkersResponse { markers, ..Default::default() }
 }
 
-/// Starts to write a marker: through the group's shard for the offsets of groups, and otherwise to
-/// the partition itself.
+/// Starts to write the marker `end` to a partition that this node leads. A marker for
+/// `__consumer_offsets` goes through the group coordinator, which needs the outcome for its pending
+/// offsets. Any other is appended directly.
 fn start(
     context: &Context,
     image: &Image,
@@ -180,6 +182,8 @@ fn start(
     }
 
     if topic == OFFSETS_TOPIC {
+        // A Kafka coordinator shuts its broker down on an unexpected error, so `for_coordinator`
+        // converts the error to one that it knows.
         let started = context.groups.end_transaction(partition, end);
         return started.map_or_else(|code| Started::Refused(for_coordinator(code)), Started::Group);
     }

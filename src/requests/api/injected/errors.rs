@@ -184,9 +184,9 @@ fn names_target_as<R: Refusable>(subject: &Subject, rule: &Rule) -> bool {
     request::<R>(subject).is_some_and(|mut request| request.retain(&is_target(&subject.call, rule)))
 }
 
-/// Splits a request of the type `R`, which is in `subject`: the partitions that `rule` is for get
-/// `code`, and the others are started as a request of their own. The answer has the results of
-/// both.
+/// Splits the request in `subject`, which has the type `R`: the partitions that `rule` is for get
+/// the error `code`, and the others are started as a request of their own. The answer has the
+/// results of both. A client that expects no response, as with `acks=0`, loses its connection.
 fn refuse_as<R: Refusable>(
     subject: Subject,
     rule: &Rule,
@@ -199,12 +199,14 @@ fn refuse_as<R: Refusable>(
     let is_target = is_target(call, rule);
     let mut rest = failed.clone();
     failed.retain(&is_target);
+    // Record the refusal where the real handler would have recorded it.
     failed.note(call, code);
 
     // If anything is left, encode it again, and pass it to the other rules and its handler.
     let mut others = None;
     if R::HAS_TOPICS && rest.retain(&|name, id, index| !is_target(name, id, index)) {
         let mut writer = Writer::new();
+        // For example, the rest of a Fetch must not wait for records, which would delay the error.
         rest.prepare_rest();
         rest.encode(&mut writer, head.version)
             .map_err(|_| Refusal::Nonsense("the request does not fit its version"))?;

@@ -119,17 +119,19 @@ impl Subject {
         })
     }
 
-    /// Finds the first rule that applies, and counts the hit. `has_begun` tells that the handler is
-    /// running.
+    /// Finds the first rule that applies to this request, and counts the hit. `has_begun` tells
+    /// that the request's handler is already running, because the rule was added while it waited.
     fn find_verdict(&self, has_begun: bool) -> Option<Verdict> {
         let key = self.row.key;
         let client = self.call.client_id.as_deref().unwrap_or_default();
-        // A write that has begun takes effect, so a rule that promises no effect is left for the
-        // next request.
+        // An error or a dropped request promises that the request has no effect, but a write that
+        // has begun takes effect. So such a rule is left for the next request, unless this one is a
+        // long poll, which only waits.
         let can_fail = !has_begun || super::LONG_POLLS.contains(&key);
 
         for hit in self.rules.candidates(key) {
             let rule = &hit.rule;
+            // A request that a rule has delayed is checked again, but only against later rules.
             let is_eligible = rule.client.as_deref().is_none_or(|wanted| wanted == client)
                 && (can_fail || matches!(rule.action, Action::Lose | Action::Delay(_)))
                 && self.delayed_by.as_ref().is_none_or(|delay| delay.is_followed_by(&hit));
@@ -137,7 +139,8 @@ impl Subject {
                 continue;
             }
 
-            // An incremental fetch does not name all its partitions, so its session is ended first.
+            // An incremental fetch does not name all its partitions, so it cannot be matched
+            // against a rule for a topic. Its session is ended, and the client sends a full fetch.
             if rule.needs_partitions() && errors::is_incremental_fetch(self) {
                 return Some(Verdict::NeedsFullFetch);
             }
@@ -162,6 +165,7 @@ impl Subject {
     /// Gives the request the fault of the rule that has matched it: an error, a lost response, a
     /// dropped request or a delay. `working` is the request's handler, if that has already begun.
     fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
+        // The other verdict is that the client must send a full fetch first.
         let Verdict::Hit(hit) = verdict else {
             return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
         };
@@ -189,18 +193,22 @@ impl Subject {
                 Answer::Close
             }),
             Action::Delay(time) => Box::pin(async move {
+                // Wait for `time`, or until the rule is removed. Then the request goes on, and
+                // later rules may still apply to it.
                 self.hold(time, || hit.has_rule()).await;
                 self.delayed_by = Some(hit);
                 if let Some(working) = working {
                     return self.watch(working).await;
                 }
+                // Undo what is set below: the connection may start its next request.
                 self.call.session.is_long.store(false, Ordering::Relaxed);
                 finish(self.start()).await
             }),
         };
 
-        // `is_long` keeps the connection from starting its next request. A later Produce request
-        // must not overtake this one, nor use up a rule's `times` behind a lost response.
+        // If the handler had not begun, `is_long` keeps the connection from starting its next
+        // request. A later Produce request must not overtake this one, nor use up a rule's `times`
+        // behind a lost response.
         session.is_long.fetch_or(is_new, Ordering::Relaxed);
         Ok(answer)
     }

@@ -82,6 +82,7 @@ impl Rule {
         }
 
         let action = action.ok_or_else(|| format!("the rule has no action; {USAGE}"))?;
+        // Only some APIs can answer with an error, and only some of those name topics.
         if matches!(action, Action::Error(_)) {
             let must_name_topics = false;
             check_api(api, "error=", errors::apis(must_name_topics).collect())?;

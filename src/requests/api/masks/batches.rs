@@ -68,8 +68,9 @@ pub(super) fn offsets_in(header: &BatchHeader) -> usize {
 /// Masks the batches in `stored`, up to the first that exceeds `bounds` or cannot be masked. The
 /// error of such a batch is in the result's `stop`.
 ///
-/// `origin_of` tells where the batch at an offset has come from: a batch that a mirror has copied
-/// has the schema ids of its source cluster.
+/// `masker` masks single values by their schemas. `parts` says what this reader may see of keys,
+/// values and headers. `origin_of` tells where the batch at an offset has come from: a batch that a
+/// mirror has copied has the schema ids of its source cluster.
 pub(super) fn rewrite<'m>(
     masker: &mut Masker<'m>,
     parts: &Parts,
@@ -110,6 +111,8 @@ pub(super) fn rewrite<'m>(
         }
     }
 
+    // Tell the caller why a value was emptied (`problem`), and whether a newer state of the schema
+    // registry might give another result (`has_missed`).
     let problem = work.masker.problem().map(str::to_owned);
     Rewritten {
         unpacked: work.unpacked,
@@ -181,6 +184,7 @@ impl Work<'_, '_> {
     /// Returns the masked form of `batch`, or `None` if it has nothing to hide.
     fn mask_batch(&mut self, batch: &Batch<'_>) -> Result<Option<Bytes>, ApiError> {
         let header = batch.header();
+        // `unpacked` counts the decompressed bytes, by which the work for one response is limited.
         self.unpacked += BatchHeader::SIZE;
         // Check the CRC here. The reader could not notice damage behind a new checksum, nor damage
         // that has made records look like a marker.
@@ -202,7 +206,8 @@ impl Work<'_, '_> {
                     self.mask_record(&record.map_err(corrupt)?, &mut builder)?;
                 }
             }
-            // Slower, but needs memory for one record only.
+            // The batch is too large to be decompressed at once. Streaming it is slower, but needs
+            // memory for one record only.
             Err(RecordsError::TooMuch(_)) => {
                 let mut records = batch.stream(i32::MAX as usize).map_err(corrupt)?;
                 while let Some(record) = records.next_record().map_err(corrupt)? {
@@ -226,8 +231,10 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Appends the masked form of `record` to `builder`. A changed record gets a header that says
-    /// what was masked.
+    /// Appends the masked form of `record` to `builder`. A changed record gets a header, the mark,
+    /// that says what was masked.
+    ///
+    /// Fails if the batch grows too large, or if the key or the value cannot be masked.
     fn mask_record(
         &mut self,
         record: &Record<'_>,
@@ -239,14 +246,17 @@ impl Work<'_, '_> {
             return Err(ApiError::new(ErrorCode::MessageTooLarge, why));
         }
 
+        // The headers in which the record may carry the schema ids of its key and its value.
         let ids = HeaderIds::read(record);
         let is_key_changed = self.mask_key(record, ids.key, ids.has_earlier)?;
         let masked = self.mask_value(record, ids.value, ids.has_earlier);
 
-        // With a list of allowed headers every record counts as changed, or the mark would tell
-        // whether a record had an unlisted header.
+        // If the topic lists the headers that may be shown, every record counts as changed.
+        // Otherwise the mark would reveal whether a record had an unlisted header.
         let is_more_than_value = is_key_changed || self.parts.headers != Approval::All;
-        // `extent` becomes the value of the added header, and tells the reader what was masked.
+        // `extent` becomes the value of the mark. A value is `Emptied` if it has no known schema or
+        // does not fit it, and `Withheld` if it cannot be masked yet. Most readers must then wait,
+        // but the writer of a table may accept an empty value with a special mark.
         let (value, extent): (_, &[u8]) = match (masked, is_more_than_value) {
             (Masked::Same, false) => {
                 builder.append_record(record);
@@ -262,6 +272,7 @@ impl Work<'_, '_> {
         };
 
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };
+        // Drop a mark that the producer has written, and the headers that may not be shown.
         let others = record.headers.filter(|header| {
             header.key != mark.key && (!is_more_than_value || self.parts.shows_header(header.key))
         });
@@ -272,8 +283,10 @@ impl Work<'_, '_> {
         Ok(())
     }
 
-    /// Masks the record's value. If the result is `Changed`, the new value is in `self.value`. `id`
-    /// is the last header with the value's schema id.
+    /// Masks the record's value. If the result is `Changed`, the new value is in `self.value`.
+    ///
+    /// `id` is the last header with the value's schema id, and `has_earlier_ids` tells whether the
+    /// record has several such headers. A value that cannot be masked safely is emptied.
     fn mask_value(
         &mut self,
         record: &Record<'_>,
@@ -320,7 +333,8 @@ impl Work<'_, '_> {
         let Some(key) = record.key else { return Ok(false) };
         self.key.clear();
 
-        // A key without a schema is replaced as a whole.
+        // If the topic gives its keys a tag, they have no schema, and each is replaced as a whole
+        // by a pseudonym: a number for a key that is a number of eight bytes, and otherwise a text.
         if let Some(tag) = self.parts.key_tag {
             let pseudonyms = self.masker.pseudonyms(tag);
             if self.parts.are_keys_numbers
@@ -334,6 +348,8 @@ impl Work<'_, '_> {
             return Ok(true);
         }
 
+        // The key needs masking if its schema has a hidden field, or if the topic lists the fields
+        // of keys that may be shown.
         let needs_masking =
             self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
         // A reader might decode the key by an earlier header, whose schema may mask other fields.

@@ -56,7 +56,8 @@ impl Parts {
             items => Approval::Paths(items.into_iter().map(str::to_owned).collect()),
         };
 
-        // The list does not apply within keys that it names as a whole, or that are pseudonyms.
+        // `key_tag` is the tag of keys that have no schema, and are replaced by a pseudonym as a
+        // whole. The list of paths does not apply within such keys, nor if it names the whole key.
         let key_tag = listed(settings, KEY_TAG).pop();
         let keys = approval.for_field("key");
         let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
@@ -69,6 +70,7 @@ impl Parts {
         Ok(Self {
             fields: Details { pseudonyms, keys, values: approval.for_field("value") },
             key_tag: tags.iter().position(|tag| Some(*tag) == key_tag),
+            // The caller sets this for the writer of a table.
             marks_withheld: false,
             are_keys_numbers: listed(settings, KEY_TYPE) == ["long"],
             headers: approval.for_field("header"),
@@ -111,6 +113,8 @@ async fn derive_pseudonym_keys(
     };
     let stored_fingerprint = || context.image().configs.copies().get(&secret_key(secret)).cloned();
 
+    // At the secret's first use, ask the controller to store its fingerprint, and wait until this
+    // node's metadata has one. `shown` changes with each new metadata image.
     if stored_fingerprint().is_none() {
         let report =
             resource_with((REPORT, secret), "secret", [("fingerprint", Some(fingerprint()?))]);

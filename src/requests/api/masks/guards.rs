@@ -33,15 +33,16 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
     let image = call.context.image();
     let mut visible = Vec::new();
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
-        // A topic that gets an Iceberg table.
+        // Copying a topic into an Iceberg table needs a right to the topic itself.
         if change.keys.contains(&tables::MODE)
             && call.may(&permissions::BEGIN_TABLE, change.name).await
         {
             visible.push(change.name.to_owned());
         }
 
-        // Skip a change that cannot uncover fields, by the keys that it sets or drops. A request
-        // that replaces all settings drops those that it does not name.
+        // Skip a change that cannot uncover fields, judging by the keys that it sets or drops. A
+        // request that replaces all settings drops those that it does not name, except for
+        // `masked.tags`, which the topic keeps.
         let no_settings = ConfigMap::new();
         let settings =
             image.configs.topic(change.name).map_or(&no_settings, |settings| &**settings);
@@ -53,7 +54,8 @@ pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) ->
             continue;
         }
 
-        // The pseudonyms of a new tag need the right to it.
+        // Check the caller's right to each tag that the topic masks now. If the change sets
+        // pseudonyms, also check the tags that it adds, because pseudonyms need the right to them.
         let sets_pseudonyms = change.keys.contains(&masks::PSEUDONYM_TAGS);
         let new_tags = if sets_pseudonyms { change.tags.unwrap_or_default() } else { "" };
         for tag in masks::tags_in(settings).chain(list_items(new_tags).take(NEW_TAGS_MAX)) {
@@ -71,6 +73,7 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
     let context = &call.context;
     let image = call.context.image();
     let Some(leader) = context.quorum.leader_and_epoch().leader_id else { return Ok(()) };
+    // This node checks such changes itself, and another controller may be known to do so.
     if leader == context.node_id || support::MASKS.is_on_controller(&image, leader) {
         return Ok(());
     }

@@ -120,8 +120,8 @@ impl Call {
 
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
-            // A table gets only the tags that the topic's settings unmask for it, whatever its
-            // broker may do.
+            // The caller may be a broker that copies the topic into an Iceberg table. It sees only
+            // the tags that the topic's settings unmask for the table, whatever its own rights.
             let may_see = if self.is_table_writer() {
                 unmasked_in(settings).any(|unmasked| unmasked == tag)
                     && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
@@ -136,7 +136,9 @@ impl Call {
             return Ok(None);
         }
 
-        // A table's writer may give up on a missing schema only if all brokers support that.
+        // With `is_for_table`, a value whose schema is missing is sent empty and marked, and the
+        // table's writer waits for the schema itself. All brokers must support that, and it comes
+        // with the ability `LAST_VALUES`.
         let is_for_table = self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
         Ok(Some(Arc::new(Mask { is_for_table, ..Mask::new(&image, id, topic, settings, hidden) })))
     }
@@ -180,7 +182,11 @@ impl Mask {
         Self { topic: topic.to_owned(), details, hidden, strategies, source, is_for_table: false }
     }
 
-    /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within `bounds`.
+    /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within
+    /// `bounds`. The time that this takes is added to `meter`, for the client's quota.
+    ///
+    /// The batches are masked with a recent state of the schema registry. If that lacks a schema,
+    /// this node catches up with the registry, and masks them again.
     ///
     /// # Errors
     /// [`WITHHELD`]; `TOPIC_AUTHORIZATION_FAILED` for a key with a hidden tag; those of a damaged log.
@@ -195,7 +201,8 @@ impl Mask {
         let store = &context.schemas;
         let slices = Arc::new(slices);
 
-        // Load the topic's pseudonym keys, and its lists of what readers may get.
+        // Load the topic's pseudonym keys, and its lists of what readers may get. Only a topic with
+        // such settings has `details`. If they cannot be loaded, the reader must wait.
         let parts = match &self.details {
             Some(settings) => Box::pin(Parts::for_reader(context, settings, &self.hidden)).await,
             None => Ok(Parts::default()),
@@ -223,6 +230,7 @@ impl Mask {
 
         // Masks the batches on another thread, with the given state of the registry.
         let attempt = async |loaded: Arc<Loaded>| {
+            // Only a limited number of threads masks at a time.
             let slot = store.mask_slots.clone().acquire_owned().await;
             let mask = self.clone();
             let plans = store.masks.clone();
@@ -250,12 +258,14 @@ impl Mask {
             // The schema may have been registered a moment ago, on another broker.
             let latest =
                 store.confirm().await.ok_or_else(|| self.report_stale_registry(context, id))?;
+            // Try again only if the position in the schemas topic has changed.
             if (latest.topic, latest.next) != (recent.topic, recent.next) {
                 rewritten = attempt(latest).await?;
             }
         }
 
-        // Records of a mirrored topic were held back: ask the source, for the client's retry.
+        // Records of a mirrored topic were held back for a missing schema. Ask the source cluster
+        // for its schemas, so that the client's retry can succeed.
         if let Some(source) = &self.source
             && rewritten.stop.as_ref().is_some_and(|stop| stop.code == WITHHELD)
         {
@@ -266,6 +276,10 @@ impl Mask {
 
     /// Loads the batches and masks them. Waits for the disk, and may parse schemas, so it runs on
     /// the blocking pool.
+    ///
+    /// `plans` makes the masker for `loaded`, the state of the schema registry. `parts` has the
+    /// topic's pseudonym keys and its lists of what may be shown. For a mirrored topic, `ends`
+    /// tells up to which offsets the source cluster's schemas are known.
     fn rewrite(
         &self,
         plans: &Masks,
@@ -275,6 +289,7 @@ impl Mask {
         bounds: Bounds,
         ends: Ends,
     ) -> Result<Rewritten, Error> {
+        // The strategies derive the schema registry's subjects for keys and for values.
         let [key_strategy, value_strategy] = self.strategies;
         let details = self.details.is_some().then_some(&parts.fields);
         let topic = MaskedTopic {
@@ -285,6 +300,7 @@ impl Mask {
             value_strategy,
         };
 
+        // Once in the process, this keeps the allocator from returning large buffers to the kernel.
         keep_freed_buffers();
         let stored = load(slices, bounds)?;
         Ok(batches::rewrite(
@@ -305,6 +321,7 @@ impl Mask {
         rewritten: Rewritten,
     ) -> Result<Served, ErrorCode> {
         let topic = &self.topic;
+        // `EMPTIED` and `REFUSED` limit how often these messages are logged.
         if let Some(why) = rewritten.problem
             && EMPTIED.passes()
         {
@@ -330,6 +347,7 @@ impl Mask {
             tracing::warn!(topic, partition, offset, why, "records cannot be masked");
         }
         if error.code == WITHHELD {
+            // A wait that lasts is reported among the node's problems.
             context.schemas.waits.note(TopicPartition::new(topic, partition), offset, why);
         }
         Err(error.code)

@@ -85,7 +85,8 @@ impl Call {
             .find(|endpoint| *endpoint.name == *session.listener)
             .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .unwrap_or_default();
-        // An envelope does not carry the client's software.
+        // An envelope does not carry the client's software. Only the session of a request in an
+        // envelope has `misdirected`.
         let is_direct = controller_listener.is_none() && session.misdirected.is_none();
         let software = if is_direct { session.software.get() } else { None };
 
@@ -118,18 +119,20 @@ impl Call {
     }
 
     /// Asks the policy `question` for this caller, on the listeners on which Kafka would ask it.
+    /// The verdict is the rule that decides, or `None` if there is no answer.
     fn ask(&self, policy: &Arc<Policy>, question: &Question<'_>) -> Decision<Verdict> {
         if self.is_super_user() {
             return Decision::Known(Some(Rule::SuperUser));
         }
+        // `is_forwarded` makes the question look as if it came from the controller's listener.
         let ask_as = |is_forwarded: bool| {
             let key = self.policy_key(policy, question, is_forwarded);
             policy.ask(key, question, || self.policy_input(question, is_forwarded))
         };
 
         if question.operation == Operation::ClusterAction {
-            // A follower gets masked fields in clear, so an outage must not let anybody act as one
-            // while there are masks.
+            // `AllowOnError` allows everything while the policy server is down. But a follower gets
+            // masked fields in clear, so while any topic has masks, that counts as no answer.
             let context = self.context.clone();
             return ask_as(self.is_forwarded()).map(move |verdict| match verdict {
                 Some(Rule::AllowOnError)
@@ -259,6 +262,8 @@ impl Call {
             })
             .collect();
 
+        // The future must own what it uses. If a question gets no answer, `wait_for_rule` never
+        // returns, and the connection is closed.
         let call = self.copy();
         let policy = policy.clone();
         Decision::Asked(Box::pin(async move {

@@ -189,7 +189,8 @@ impl Policy {
         input: impl FnOnce() -> String,
     ) -> Decision<Verdict> {
         let is_about_tag = question.masked_tag().is_some();
-        // Masked fields are never revealed because the server is down.
+        // `on_error` is the verdict if the server cannot be reached and nothing is cached. A
+        // question about a tag never gets one: an outage must not reveal masked fields.
         let on_error = (self.allows_on_error && !is_about_tag).then_some(Rule::AllowOnError);
 
         let now = self.clock.monotonic();
@@ -202,8 +203,8 @@ impl Policy {
             Found::Old(is_allowed) if is_down => Some(Rule::Policy(is_allowed)),
             Found::Old(_) | Found::Missing => None,
         };
-        // Skip the renewal if questions pile up, to leave room for those that have no answer at
-        // all.
+        // Skip the renewal if the waiting questions take more than half of their memory (`room`),
+        // which is left to those that have no answer at all.
         if cached.is_some() && self.room.available_permits() < WAITING_BYTES_MAX / 2 {
             return Decision::Known(cached);
         }
@@ -242,6 +243,7 @@ impl Policy {
         Decision::Asked(Box::pin(async move {
             let outcome =
                 receiver.wait_for(Option::is_some).await.ok().and_then(|outcome| *outcome);
+            // After a failure, the last cached answer counts, and otherwise perhaps `on_error`.
             policy.conclude(key, outcome.unwrap_or(Err(Failure::Overloaded)), on_error)
         }))
     }
@@ -273,8 +275,11 @@ impl Policy {
         });
     }
 
-    /// Asks the server, and reports its state to the node's list of dependencies. A failure that
-    /// concerns this question alone becomes a denial, unless that would end a cached permission.
+    /// Asks the server, and reports its state to the node's list of external services.
+    ///
+    /// Two failures concern this question alone, and become a denial: the rule is `Undefined`, or
+    /// the policy has an error for this input (`Broken`). They stay failures if a denial would end
+    /// a cached permission.
     async fn decide(&self, input: &str, open: &OpenQuestion) -> Asked<bool> {
         let was_allowed = self.state.lock().cache.allows(open.key, self.clock.monotonic());
         let outcome = if open.is_about_tag {
@@ -289,10 +294,12 @@ impl Policy {
             Err((_, why)) => self.dependency.unavailable(why),
         }
 
+        // After an undefined rule, a cached permission stays in force for one refresh interval.
         let is_spared = || self.state.lock().cache.spares(open.key, self.clock.monotonic());
         match outcome {
             Err((Failure::Undefined, _)) if !is_spared() => Ok(false),
-            // A denied tag would blank fields without an error, so that reader waits instead.
+            // An error about a tag stays a failure too, so that the reader waits. A denial would
+            // blank its fields without any error.
             Err((Failure::Broken, why)) if !was_allowed && !open.is_about_tag => {
                 self.warn(&why);
                 Ok(false)

@@ -66,13 +66,15 @@ impl Server {
             set("location", path);
             set("type", kind);
             if !kind.eq_ignore_ascii_case("PEM") {
+                // "changeit" is the default password of Java's trust stores.
                 set("password", config.opa_authorizer_truststore_password().unwrap_or("changeit"));
             }
         }
 
         let endpoint = Endpoint::new(url, &options)
             .map_err(|why| format!("opa.authorizer.truststore.path cannot be used: {why}"))?;
-        // A proxy that is set for all programs of a machine could forge decisions.
+        // Connect directly: a proxy that is set for all programs of a machine could forge
+        // decisions.
         Ok(Self { endpoint: endpoint.direct().keeping_connections(), loaded_at: Mutex::default() })
     }
 
@@ -87,9 +89,11 @@ impl Server {
         path.trim_end_matches('/').rsplit_once('/').unwrap_or_default()
     }
 
-    /// The policy's decision about `input`. `was_allowed` tells that a denial would end a cached
-    /// permission, and so must be certain.
+    /// Asks the server whether the policy allows `input`. `was_allowed` tells that a denial would
+    /// end a cached permission, and so must be certain.
     pub(super) async fn ask(&self, input: &str, was_allowed: bool) -> Asked<bool> {
+        // Whether the server was recently seen to have the policy. If so, an undefined rule is a
+        // denial without a second question.
         let is_loaded =
             self.loaded_at.lock().is_some_and(|loaded_at| loaded_at.elapsed() < LOADED_FOR);
         match self.evaluate(self.endpoint.url.path(), input).await? {
@@ -110,6 +114,7 @@ impl Server {
                 *self.loaded_at.lock() = None;
                 Err((Failure::Unready, format!("it has no policy at {package}")))
             }
+            // A cached permission must be treated as in any outage, not as an undefined rule.
             Err(failure @ (Failure::Unreachable, _)) if was_allowed => Err(failure),
             Err(_) => Err((Failure::Undefined, format!("the rule {rule} is undefined"))),
         }

@@ -90,6 +90,7 @@ pub fn written(response: Result<EnvelopeResponse, ApiError>) -> Written {
 /// other content is a change of the schema registry, which is written here in the client's name.
 fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let envelope: EnvelopeRequest = decode(&call, reader)?;
+    // `request` is the change of the schema registry, or `None` for `ACT`.
     let request = if envelope.request_data == ACT {
         None
     } else {

@@ -144,6 +144,7 @@ impl Supplier {
                         schemas.parse(&loaded.state);
                     }
                 };
+                // All validations together get the worker threads of one user of the HTTP API.
                 store.budget.share("validation").work(parse).await.is_some()
             }
         };

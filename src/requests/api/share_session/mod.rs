@@ -206,9 +206,11 @@ impl Shard {
             .fetch_update(Relaxed, Relaxed, |count| (count < sessions_max).then_some(count + 1))
             .map_err(|_| ErrorCode::ShareSessionLimitReached)?;
 
+        // The first response includes all partitions anyway, so none is due for a later one.
         let is_due = false;
         let remembered = partitions.iter().map(|id| SessionPartition::new(*id, is_due)).collect();
         let epoch = next_epoch(INITIAL_EPOCH);
+        // The connection is identified by its address, so that its sessions can end when it closes.
         let connection = address(connection);
         self.totals.partitions.fetch_add(partitions.len(), Relaxed);
         self.connections.entry(connection).or_default().push(member.clone());
@@ -237,7 +239,8 @@ impl Shard {
         let after = session.len();
         let in_other_sessions = self.totals.partitions.load(Relaxed) - before;
         if after > before && in_other_sessions + after > PARTITIONS_MAX {
-            // Shrink the session to its earlier size.
+            // Shrink the session to its earlier size, by dropping the partitions that were added
+            // last. `before` includes the sleeping partitions, which are in another list.
             session.partitions.truncate(before.saturating_sub(session.sleepers.len()));
             return Err(ErrorCode::ShareSessionLimitReached);
         }
@@ -247,6 +250,7 @@ impl Shard {
         }
 
         session.epoch = next_epoch(epoch);
+        // Bring back the sleeping partitions that have changed.
         session.wake();
         let mut partitions: Vec<_> =
             session.partitions.iter().map(|partition| partition.id).collect();
@@ -410,6 +414,8 @@ impl Session {
             return;
         }
 
+        // A sleeping partition that the request mentions stops sleeping. If it is named, it is
+        // added again below. An added partition is due (`true`): the next response includes it.
         for id in named.iter().chain(forgotten) {
             self.sleepers.remove(id);
         }
