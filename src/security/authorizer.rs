@@ -218,8 +218,9 @@ impl Authorizer {
             return Rule::NotReady;
         }
 
-        // A login with groups (a membership) caches the ACLs that have allowed its frequent
-        // actions. The cache counts only while the ACLs are those for which it was made.
+        // A login with groups has a membership, which caches the ACLs that have allowed its
+        // frequent actions (`granted`). The cache counts only while the cluster's ACLs are
+        // unchanged.
         let granted = who
             .membership
             .filter(|membership| membership.is_for(&image.acls))
@@ -346,9 +347,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Considers the ACLs of one pattern: first those of the principal itself, then those of its
-    /// groups and roles. Returns `true` at a denial, which ends the search.
+    /// Considers the ACLs of one pattern that matches the resource: first those of the principal
+    /// itself, then those of its groups and roles. Notes an ACL that applies in `self.allow` or
+    /// `self.deny`. Returns `true` at a denial, which ends the search.
     fn check_pattern(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
+        // Some pattern matches the resource, so `allow.everyone.if.no.acl.found` does not apply.
         self.covered = true;
         let allowed_before = self.allow;
         // These are the ACLs of the principal, and those of `User:*`.

@@ -61,8 +61,9 @@ pub fn check_certificates(
     // The broker must also still be able to connect to the controllers.
     let controllers = after.controller_listener_name();
     if has_changed_tls(before, after, &controllers) {
-        // Test the new certificates against a stand-in for the controllers' listener, and then
-        // load the other settings of that connection.
+        // A broker could lock itself out with new certificates. So they are tested against a local
+        // stand-in for the controllers' listener. Then the other settings of the connection are
+        // loaded, only to see that they can be.
         ControllerTlsCheck::new(before)
             .renew(after)
             .map_err(|why| tls_refusal(&controllers, &why))?;

@@ -65,7 +65,8 @@ fn role_principal(acl: &Acl) -> String {
 }
 
 impl Membership {
-    /// Works out the roles of `who` at the address `host`.
+    /// Works out the roles of `who` at the address `host`. Each role is stored with the principal
+    /// through which `who` has it.
     pub(crate) fn new(acls: &AclsImage, who: &Principal, host: &str) -> Self {
         let groups = who.groups().clone();
         // The ACLs on `/roles/NAME`: one that allows gives the role, and one that denies withholds
@@ -87,8 +88,9 @@ impl Membership {
             }
         }
 
-        // A group that the login may be in could give it a further role, or withhold one that it
-        // has. Either way that role is only possible.
+        // The login's groups may not all be known. A group that it may be in could give it a
+        // further role, or withhold one that it has. Either way that role is only possible: its
+        // denials apply, but not its permissions.
         let mut possible_roles = BTreeSet::new();
         if groups.is_partial() {
             let possible =
@@ -200,6 +202,7 @@ impl Membership {
                 if is_denial(acl) {
                     return Some(&**acl);
                 }
+                // `might_have` means that the login is not known to have this group or role.
                 if grant.is_none() && !self.might_have(principal) {
                     grant = Some(&**acl);
                 }

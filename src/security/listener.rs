@@ -154,6 +154,9 @@ impl ListenerSecurity {
 
     /// Adds the groups from the LDAP directory to a user who has logged in. `is_listed` says that
     /// the directory has checked the user's password. Without a directory the user stays as it is.
+    ///
+    /// If the directory was asked, the result has a `lease`, which ends when the directory's answer
+    /// about the user changes or expires.
     pub async fn member(
         &self,
         principal: Principal,

@@ -132,6 +132,8 @@ pub fn input(sender: &Sender<'_>, question: &Question<'_>) -> String {
         "logIfDenied": question.log_if_denied,
     });
 
+    // The shapes are those of Kafka's Java objects, as the plug-in serializes them. That is why the
+    // address begins with a slash.
     let context = json!({
         "clientAddress": format!("/{}", sender.host),
         "clientInformation": {"softwareName": software, "softwareVersion": version},
