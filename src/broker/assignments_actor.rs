@@ -168,14 +168,17 @@ impl Assignments {
     /// Sends the pending reports to the controller, once the broker is running, and schedules the
     /// next request when the answer has come.
     fn send(&mut self, ctx: &mut Context<Self>) {
+        // `busy` means that a request is scheduled or under way. The scheduled call is this one.
         self.busy = false;
+        // Drop the reports that the metadata already shows, and those of replicas that have left.
         self.forget_known();
         self.watch.detail(format!("{} replicas to report", self.pending.count()));
 
         let (state, broker_epoch) = *self.spec.state_and_epoch.borrow();
         let metadata_version = self.spec.image.load().features.metadata_version();
         if !metadata_version.is_directory_assignment_supported() {
-            // This metadata version stores no log directories, so confirm all waiting moves at once.
+            // This metadata version stores no log directories, so nothing is reported. The replica
+            // moves that wait for their report go on at once.
             let waiting = std::mem::take(&mut self.pending).waiting;
             for stored in waiting.into_values().flatten() {
                 confirm(stored);
@@ -198,6 +201,7 @@ impl Assignments {
             let wait = match answer {
                 Ok(response) if response.error_code == 0 => {
                     actor.answered(&sent, &response);
+                    // A short wait, in which further reports gather for the next request.
                     GATHER
                 }
                 Ok(response) => {

@@ -107,6 +107,7 @@ impl InSync {
     /// Sends the pending proposals in one request, and schedules the next one when the answer has
     /// come.
     fn send(&mut self, ctx: &mut Context<Self>) {
+        // `busy` means that a request is scheduled or under way. The scheduled call is this one.
         self.busy = false;
         let (_, broker_epoch) = *self.spec.state_and_epoch.borrow();
         let mut sent = Sent::new();

@@ -233,6 +233,7 @@ impl Lifecycle {
         let mut effects = Vec::new();
         match event {
             Event::Start => {
+                // The broker gives up if it is not registered by then.
                 self.deadline = now.saturating_add(self.settings.registration_timeout_ms);
                 self.enter(State::Starting, &mut effects);
                 self.urgent = true;
@@ -244,8 +245,12 @@ impl Lifecycle {
                 self.on_failure(Some(code), now)
             }
             Event::Unanswered => self.on_failure(None, now),
+            // This node has published the metadata log up to `offset`.
             Event::Published(offset) => self.publish(offset),
+            // Another broker cannot stop until this one has reported its metadata offset. While
+            // that holds, each newly published offset is reported at once.
             Event::Awaited(is_awaited) => self.is_awaited = is_awaited,
+            // The partitions have started, so the broker may be unfenced.
             Event::Ready => {
                 self.urgent |= !self.ready;
                 self.ready = true;
@@ -255,10 +260,12 @@ impl Lifecycle {
                 self.urgent = true;
             }
             Event::DirsCordoned(dirs) => {
+                // Cordoned directories are reported only once the metadata has this registration.
                 self.urgent |= self.sees_own_registration() && dirs != self.cordoned_dirs;
                 self.cordoned_dirs = dirs;
             }
-            // Elections wait for the new report on the logs of partitions without a leader.
+            // The report on where the logs of partitions without a leader end has changed.
+            // Elections wait for it.
             Event::Surveyed => self.urgent |= self.registered,
             Event::Changed => {
                 // The content of the registration has changed, so register again.
@@ -320,7 +327,8 @@ impl Lifecycle {
             self.enter(State::Running, effects);
         }
 
-        // If `urgent` is set, the heartbeat predates the shutdown request, so its response says nothing about it.
+        // If `urgent` is set, this heartbeat was sent before the broker asked to stop, so its
+        // response says nothing about that.
         if self.state == State::PendingControlledShutdown && !self.urgent {
             // The controller still answers, so put off the time at which the broker stops without
             // it.
@@ -328,6 +336,7 @@ impl Lifecycle {
             if status.should_shut_down {
                 self.enter(State::ShuttingDown, effects);
             } else {
+                // The broker may not stop yet. Ask again soon, and then at growing intervals.
                 let backoff = Backoff::new(SHUTDOWN_RETRY_MS, self.settings.heartbeat_interval_ms);
                 self.next_at = now + backoff.after(self.stops_refused).delay_ms();
                 self.stops_refused += 1;
@@ -378,7 +387,8 @@ impl Lifecycle {
             effects.push(Effect::Fail(error));
             return;
         }
-        // Stop without permission after the deadline: when a whole cluster stops, nobody takes the last leaderships.
+        // The controller has stopped answering, so stop without its permission. When a whole
+        // cluster stops, nobody is left to take the last leaderships.
         if self.state == State::PendingControlledShutdown && now >= self.stops_alone_at {
             self.enter(State::ShuttingDown, effects);
             return;

@@ -177,9 +177,9 @@ impl LifecycleActor {
                 offline_dirs,
                 cordoned_dirs,
             } => {
-                // Others connect as soon as this heartbeat has unfenced the broker, so let
-                // connections queue. A broker's epoch is the offset of its registration in the
-                // metadata log.
+                // This heartbeat can unfence the broker if the broker is ready and has read its own
+                // registration, whose offset in the metadata log is the broker's epoch. Others then
+                // connect at once, so the listeners open now and let connections queue.
                 if !want_fence && metadata_offset >= epoch {
                     self.admit(Admission::Queue);
                 }
@@ -202,7 +202,7 @@ impl LifecycleActor {
                 self.spec.state_and_epoch.send_replace((state, self.machine.epoch()));
             }
             Effect::Fail(code) => {
-                // The actor is not restarted: a new incarnation would only wait as long again.
+                // This ends the process. Restarting only the actor would wait as long again.
                 self.spec.lost.send_replace(Some(registration_failure_message(code)));
             }
             Effect::WakeAt(time) => self.wake_at(time, ctx),
@@ -232,6 +232,7 @@ impl LifecycleActor {
             let event = match answer {
                 Err(code) => {
                     tracing::debug!(%code, "the registration got no answer");
+                    // This warns the operator once if registrations keep failing.
                     actor.note_registration(Some(code));
                     Event::Unanswered
                 }
@@ -244,8 +245,9 @@ impl LifecycleActor {
             let is_registered = matches!(event, Event::Registered(Ok(_)));
             actor.step(event, ctx);
 
-            // A broker whose heartbeats were refused has a new epoch now, without entering a new
-            // state.
+            // The broker's epoch is normally published when it enters a state. A broker that has
+            // registered again because its heartbeats were refused has a new epoch in the same
+            // state, so that is published here.
             if is_registered && actor.refusal.take().is_some() {
                 actor.spec.state_and_epoch.send_modify(|(_, epoch)| *epoch = actor.machine.epoch());
             }
@@ -285,6 +287,7 @@ impl LifecycleActor {
 
         self.is_surveying = true;
         let surveyor = self.spec.surveyor.clone();
+        // Logs that are unchanged since the last report are not asked again.
         let before = self.log_ends.clone();
         let topics = self.topics.clone();
         let surveying = async move { surveyor.survey(&replicas, &before).await };
@@ -339,9 +342,11 @@ impl LifecycleActor {
                 }
             };
             if let Event::Heard(heard) = &event {
+                // This warns the operator once if the controller refuses the heartbeats.
                 actor.note_refusal(heard.err());
             }
-            // A disk may have recovered or failed.
+            // While there are logs without a leader, look at them again after each heartbeat: a
+            // disk may have recovered or failed.
             if !actor.log_ends.is_empty() {
                 actor.survey(ctx);
             }
@@ -397,12 +402,17 @@ impl Actor for LifecycleActor {
 impl Handler<Published> for LifecycleActor {
     type Result = ();
 
-    /// Handles a published metadata image. The partitions have applied it; closed logs open at their first request.
+    /// Handles a published metadata image, which this node's partitions have already applied. It
+    /// tells the state machine what the image changes for the broker, and lets clients in once the
+    /// broker is unfenced.
     fn handle(&mut self, published: Published, ctx: &mut Self::Context) {
-        // Dynamic settings take effect before the image that contains them is published.
+        // Dynamic settings take effect before the image that contains them is published, so the
+        // cordoned directories are up to date here.
         self.step(Event::DirsCordoned((self.spec.cordoned_dirs)(&published.image)), ctx);
 
-        // Register again if the registration lacks something, or the controllers have lost it.
+        // Register again in three cases: the cluster has begun to support log directories since the
+        // registration (only once), the controllers were recovered from a copy that lacks the
+        // registration, or the listeners have changed.
         let lacks_dirs = !self.dirs_told && self.lacks_dirs(&published.image);
         if lacks_dirs
             || self.is_forgotten(&published.image)
@@ -412,6 +422,7 @@ impl Handler<Published> for LifecycleActor {
             self.step(Event::Changed, ctx);
         }
 
+        // Tell whether another broker is stopping, and waits for this one to report its offset.
         self.step(Event::Awaited(self.is_awaited(&published.image)), ctx);
         // Serve clients once the broker's own metadata shows it as unfenced.
         let me = published.image.cluster.brokers.get(&self.spec.node_id);
@@ -419,8 +430,9 @@ impl Handler<Published> for LifecycleActor {
             self.admit(Admission::Serve);
         }
 
-        // Report the ends of the logs without a leader, if these may have changed. The replicas
-        // start with the image that has the registration, in which no topic need have changed.
+        // Report the ends of the logs without a leader, if the set of these may have changed.
+        // Before the broker is running, always look: the replicas start with the image that has the
+        // registration, in which no topic need have changed.
         let topics_before = std::mem::replace(&mut self.topics, published.image.topics.clone());
         if self.may_need_survey(&topics_before, &self.topics) || self.state() != State::Running {
             self.survey(ctx);
@@ -428,6 +440,8 @@ impl Handler<Published> for LifecycleActor {
 
         let offset: Offset = published.image.provenance.offset;
         self.step(Event::Published(offset), ctx);
+        // After the first image the partitions have started, so the broker may be unfenced. Closed
+        // logs open only at their first request.
         if !self.ready {
             self.ready = true;
             self.step(Event::Ready, ctx);

@@ -277,8 +277,8 @@ impl Publisher {
         self.wait_for_partitions(change, Instant::now() + APPLY_TIMEOUT, ctx);
     }
 
-    /// Sends the image to the partitions, waits until they have applied it or `deadline` has come,
-    /// and then publishes it.
+    /// Sends the latest image to the partitions, waits until they have applied it or `deadline` has
+    /// come, and then publishes it (`show`). The actor handles no other message meanwhile.
     fn wait_for_partitions(&mut self, change: Change, deadline: Instant, ctx: &mut Context<Self>) {
         let (Some(partitions), Some(spec)) = (&mut self.partitions, &self.spec.partitions) else {
             // A node that is only a controller has no partitions.
@@ -286,7 +286,8 @@ impl Publisher {
         };
         let is_delivered = partitions.catch_up(&self.latest, Some(&change));
         if !is_delivered && Instant::now() < deadline {
-            // The partitions' manager is starting, for the first time or after a failure.
+            // The partitions' manager is starting, for the first time or after a failure, and
+            // cannot take the image yet. Try again soon.
             let soon = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
             return ctx.wait(soon.map(move |(), publisher, ctx| {
                 publisher.wait_for_partitions(change, deadline, ctx)

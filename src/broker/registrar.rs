@@ -73,8 +73,11 @@ impl Registrar {
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Option<Effect> {
         match event {
             Event::Published { supported, registered } => {
+                // `supported` tells that the metadata version has registrations of controllers, and
+                // `registered` that the metadata has the one of this process.
                 self.wanted = supported && !registered;
-                // Once the metadata shows the registration, a later loss of it needs a new request.
+                // `accepted` suppresses further requests until the metadata shows the registration.
+                // It is cleared then, so that a later loss of the registration is repaired.
                 self.accepted &= self.wanted;
             }
             Event::Accepted => {
