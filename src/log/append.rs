@@ -111,6 +111,8 @@ impl Log {
         let outcome = self.append_all(appends, leader_epoch, now, &mut summary);
         self.buffer.recycle();
 
+        // A missing master key of an encrypted log is no error of the disk: it fails only the
+        // appends that were not tried, and `outcome` becomes `Ok`.
         let outcome = self.handle_missing_key(outcome, appends);
         if outcome.is_err() {
             // Fail the written appends too: after a failed sync their records may be lost.
@@ -182,8 +184,9 @@ impl Log {
     ) -> Result<(), Error> {
         self.check_usable()?;
 
-        // The epoch is stored before its first batch. If the process dies in between, the next start removes the epoch,
-        // which has no records. In the other order there could be batches of an epoch that the file does not have.
+        // A new leader epoch is stored in the file of leader epochs before its first batch is
+        // written. If the process dies in between, the next start removes the epoch, which has no
+        // records. In the other order the log could have batches of an epoch that the file lacks.
         self.assign_epoch(leader_epoch, self.log_end_offset())?;
 
         self.begin_buffer()?;
@@ -319,6 +322,8 @@ impl Log {
             }
         }
 
+        // The producer is told the time of the append only if that time has replaced its own
+        // timestamps (`message.timestamp.type=LogAppendTime`).
         let append_time = match parsed.last() {
             Some(last) if last.timestamp_type() == TimestampType::LogAppendTime => {
                 last.max_timestamp
@@ -358,6 +363,7 @@ impl Log {
             return Ok(None);
         }
 
+        // `undo` below takes back everything that is staged after this point.
         self.producers.begin();
         let mut position = 0;
         for header in headers {
@@ -367,8 +373,9 @@ impl Log {
                 continue;
             }
 
-            // A client may be retrying a batch that the producers' snapshot has left out. That
-            // batch is then looked up in the log, so that the retry is recognized as a duplicate.
+            // A retry is recognized by comparing it with the producer's latest batches. If the
+            // producers' state was loaded from a snapshot, it may lack the earlier ones of these.
+            // They are then read from the log first, so that no retry is appended a second time.
             if append.origin == Origin::Client {
                 self.recall_batches(header);
             }

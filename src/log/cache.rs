@@ -63,8 +63,8 @@ impl Ring {
     ///
     /// This is the clock algorithm: the front of the ring is the hand. A segment there moves to the
     /// back instead of being evicted if it was used since the hand last passed it, or, a limited
-    /// number of times, if `should_keep` accepts it. The last entry stays even if it exceeds
-    /// `limit`.
+    /// number of times, if `should_keep` accepts it (for a file with unsynced records). The ring's
+    /// only remaining segment stays even if it exceeds `limit`.
     fn admit(
         &mut self,
         segment: &Arc<Segment>,
@@ -73,7 +73,8 @@ impl Ring {
         should_keep: impl Fn(&Segment) -> bool,
         evict: impl Fn(&Segment),
     ) {
-        // Purge the entries of dropped segments whenever the ring has about doubled in length.
+        // The ring has weak references, so a segment that its log has dropped leaves a dead entry,
+        // whose cost still counts. Remove these whenever the ring has about doubled in length.
         if self.segments.len() >= self.purge_at {
             self.segments.retain(|(segment, _)| segment.strong_count() > 0);
             self.total = self.segments.iter().map(|(_, cost)| cost).sum();

@@ -106,12 +106,14 @@ impl CheckpointedOffsets {
                 other => other?,
             };
             for (partition, offset) in offsets {
+                // Every negative offset is treated like a missing entry, which is -1.
                 checkpointed.logs.entry(partition).or_default().offsets[file_index] =
                     offset.max(NONE_OFFSET);
             }
         }
 
-        // Drop the offsets of logs whose directory is gone, and remember those that had records.
+        // Drop the offsets of logs whose directory is gone. If such a log had committed records,
+        // they are lost on this node: note that for the callers of the manager's `has_vanished`.
         let existing: HashSet<_> = files
             .list(dir)
             .map_err(Error::io(dir.display()))?

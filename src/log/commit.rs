@@ -16,7 +16,8 @@ use vltava_protocol::error::{Error, is_disk_full, is_shortage};
 use vltava_protocol::types::Millis;
 
 impl Log {
-    /// Writes the buffer, and only then publishes its batches to readers.
+    /// Writes the buffer, and only then publishes its batches to readers. Also counts the records
+    /// towards the next flush.
     pub(super) fn commit_buffer(&mut self, now: Millis) -> Result<(), Error> {
         if self.buffer.batches.is_empty() {
             return Ok(());
@@ -39,12 +40,14 @@ impl Log {
                 return Err(error);
             }
         };
-        // Waiting fetches and the journal are about to read these bytes, so keep them in memory.
+        // Keep a copy of these bytes in memory if they are about to be read: by waiting fetches, or
+        // for the journal (the file that all logs share to make appends durable).
         if !self.view.waiters().is_empty() || self.uses_journal() {
             self.active.segment.keep_recent(position, &self.buffer.slices());
         }
 
-        // If the indexes or the aborted transactions cannot be written now, memory and disk no longer agree.
+        // If the indexes or the aborted transactions cannot be written now, memory and disk no
+        // longer agree, so the log is marked as unusable.
         let published = self.publish_batches(position);
         if published.is_err() {
             self.fail();
@@ -109,6 +112,7 @@ impl Log {
             Ok(file) => file,
         };
 
+        // Preallocate the rest of the segment, if the topic sets `preallocate`.
         self.reserve(&*file);
         let written = {
             // Another log may release this segment's preallocated space, but not during a write.
@@ -165,6 +169,7 @@ impl Log {
                 self.active.newest =
                     Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
+            // The segment's age, by which it is rolled, counts from its first batch.
             self.active.first_timestamp.get_or_insert(header.max_timestamp);
             // The indexes are sparse: one entry for each `index.interval.bytes`.
             if self.active.since_index > interval {
@@ -191,8 +196,10 @@ impl Log {
             self.unsynced.names_changed();
         }
 
-        // Set the size after the index entries: a reader comparing them with the batches needs one for each marker.
+        // Publish the size only after the index entries are added. A reader that checks the
+        // transaction index against the batches expects an entry for each abort marker it can see.
         segment.set_size(position);
+        // Tell readers where the oldest open transaction now begins.
         self.publish_unstable();
         Ok(())
     }

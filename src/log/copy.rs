@@ -103,6 +103,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
                 break None;
             }
             Err(error) => {
+                // The damage is in this header, so it casts no doubt on the batch before it.
                 confirmed_len = position;
                 break Some(error.to_string());
             }
@@ -134,6 +135,7 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         }
 
         position += header.size_in_bytes();
+        // Without a gap before it, the batch needs no confirmation.
         if base == next_offset {
             confirmed_len = position;
         }

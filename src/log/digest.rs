@@ -4,6 +4,9 @@
 //! A digest covers either the batches as they were written, or what a reader of committed records ends up with in a
 //! compacted log: the last value of each key, with its offset. That is the same however far a replica is compacted.
 //! Encryption, and where a diskless batch is stored, make no difference.
+//!
+//! The *scope* says what is compared: the offsets `from..to`, and for a compacted log which `keys`.
+//! The range is divided into parts, and the digest has a sum of hashes for each part.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -77,6 +80,8 @@ impl Digest {
     /// A compacted log is read twice: the first pass (`is_mapping`) finds the last offset of each
     /// key, and the second pass sums up the records at those offsets.
     pub fn step(&mut self) -> Result<Answer, Error> {
+        // The first pass reads beyond `to`, because a record up to `stable` may replace the value
+        // of a key in the range.
         let end = if self.is_mapping { self.scope.stable } else { self.scope.to };
         // Fetched anew in each step: a digest may take hours, and the files of replaced segments do
         // not stay that long.
@@ -95,6 +100,7 @@ impl Digest {
 
         let next_before = self.next;
         let answer = match self.read(segment, end) {
+            // The segment was deleted or replaced during the read, so the error is no damage.
             Err(_) if segment.is_deleted() => log_changed_answer(),
             Err(Error::Corrupt(_)) => Answer::Damaged(self.next),
             answer => answer?,
@@ -134,7 +140,8 @@ impl Digest {
         let size = segment.size();
         // A handle of its own, so that the kernel's read-ahead for consumers stays as it is.
         let file = segment.open_file()?;
-        // An empty range stands for the whole file.
+        // Switch off the read-ahead, so that only the bytes of this step enter the page cache. An
+        // empty range stands for the whole file.
         advise(&*file, 0, 0, Advice::Random);
 
         let from = self.next.max(segment.base_offset());
@@ -156,7 +163,8 @@ impl Digest {
             self.next = located.header.next_offset();
         }
 
-        // Leave the page cache as it was, so that a digest does not push out what consumers need.
+        // If these pages were not cached before, drop them from the page cache again, so that a
+        // digest does not push out what consumers need.
         if was_uncached {
             let from = first.position / PAGE_BYTES * PAGE_BYTES;
             advise(
@@ -212,13 +220,15 @@ impl Digest {
         // digest.
         let key_hash = XxHash3_64::oneshot(record.key.unwrap_or_default());
         let is_in_share = key_hash.checked_rem(keys.shares) == Some(keys.share);
-        // The first batch may begin before `self.next`. The map has no room for those records, and
-        // they replace no record that counts.
+        // The first batch may begin before `self.next`, where the scope begins. Skip those records:
+        // the map is not sized for them, and being older they replace no record in the scope.
         let is_in_range = (self.next..self.scope.stable).contains(&record.offset);
         if !is_in_share || !is_in_range {
             return true;
         }
 
+        // A key whose last record is a tombstone counts as absent, because one replica may have
+        // removed the tombstone already. Records without a key count only if the scope says so.
         let is_last_value = match record.key {
             Some(key) if self.is_mapping => return self.latest.put(key, record.offset),
             Some(key) => {

@@ -99,6 +99,7 @@ impl Log {
         if self.settings.encryption_key.is_some() || self.settings.encryption_off {
             return Ok(None);
         }
+        // What the log's key file says about its newest data key. No file means no encryption.
         let Some(keys) = self.place.last_keys()? else { return Ok(None) };
 
         let segments = self.view.segments();
@@ -168,6 +169,7 @@ impl Log {
     /// Chooses the data key for the next batches, and creates a key if they are the first batches
     /// of their segment. Fails with `KAFKA_STORAGE_ERROR` if the topic's master key is missing.
     pub(super) fn choose_data_key(&mut self) -> Result<(), Error> {
+        // While the setting is missing, the log's last master key is used. Warn when that begins.
         let fallback = self.find_fallback_master()?;
         if let Some(master) = fallback.as_ref()
             && self.kept_master.is_none()
@@ -183,14 +185,16 @@ impl Log {
             return Ok(());
         }
 
-        // The node's master keys may have changed since the data key was unwrapped.
+        // If the node's master keys have changed since the data key was unwrapped, unwrap it again:
+        // its master key may be gone.
         if let Encryption::With(key) = &self.active.encryption
             && !self.place.data_keys.is_current(key)
         {
             self.active.encryption = Encryption::for_key_id(&self.place, Some(key.id()))?;
         }
 
-        // Only an empty segment can change its key.
+        // The segment's encryption may differ from the wanted one, but only an empty segment can
+        // change its key.
         if self.active.segment.size() == 0 && self.is_encrypted_otherwise() {
             self.active.encryption = match wanted_master {
                 None => Encryption::Plain,

@@ -203,6 +203,8 @@ impl FlushTask {
         // two are rebuilt after a crash.
         self.active.sync_aborted()?;
 
+        // The producers' snapshots, and the files of leader epochs and data keys if they have
+        // changed.
         let dir = self.place.dir();
         let small_files = self.written.iter().map(|name| dir.join(name));
         for path in self.snapshots.iter().cloned().chain(small_files) {
@@ -295,6 +297,8 @@ impl Log {
             snapshots,
             written,
             dirs,
+            // The present values of three counters. When the task reports back, they tell whether
+            // the log was changed or truncated meanwhile, or whether another sync has failed.
             up_to,
             changes: self.unsynced.changes,
             truncations: self.truncations,

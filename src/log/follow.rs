@@ -49,8 +49,10 @@ impl Log {
     ) -> Result<Option<Appended>, Error> {
         self.check_usable()?;
 
-        // Remember when an empty log began to copy its leader, and at which offset the batches of
-        // the current leader begin: see `Log::first_copy` and `Log::open_before_leader`.
+        // Two notes for the replica that owns this log. `first_copy` is when, and under which
+        // leader epoch, an empty log began to copy. `followed_from` is the offset from which the
+        // batches come from the current leader, so that `Log::open_before_leader` can tell whether
+        // an open transaction is older than that.
         if self.active.segment.size() == 0 && self.size() == 0 {
             self.first_copy = Some((leader_epoch_max, now));
         }
@@ -193,10 +195,12 @@ impl Log {
                 self.drop_epochs_without_records()?;
             }
 
+            // Roll a new segment if the batch does not fit into the active one.
             self.make_room(&header, extra_referenced_bytes(&header, batch.bytes()), now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {
-                // Replicated batches are not checked, so the empty append only supplies the origin.
+                // Update the producer's state. `stage` takes an append, but does not check
+                // replicated batches, so an empty append is enough to tell it their origin.
                 let append = PendingAppend::new(Bytes::new(), Origin::Replication);
                 self.stage(&append, &header, batch.bytes())?;
             }

@@ -224,6 +224,8 @@ impl<E: IndexEntry> Index<E> {
         state.entries.push(entry);
         state.last = Some(entry);
 
+        // A multiple is tested rather than a limit, so that a write that has failed is not tried
+        // again with every new entry.
         if !state.pending().len().is_multiple_of(PENDING_MAX) {
             return Ok(());
         }

@@ -119,7 +119,10 @@ impl LogDir {
 
 /// Locks the log directory `path`, which is created if it does not exist. Reads its marker of a
 /// clean stop, its `meta.properties`, its checkpoints, and the journal (write-ahead log) that the
-/// last process has left. `index` is its position among the node's log directories.
+/// last process has left.
+///
+/// `index` is the directory's position among the node's log directories, and `failures` records
+/// which of these are offline.
 pub(super) fn open(
     shared_files: &Arc<dyn Files>,
     path: &Path,
@@ -147,6 +150,8 @@ pub(super) fn open(
     let properties = MetaProperties::read(files, path)?;
     let journal = Journal::open(shared_files.clone(), path, clean_shutdown)?;
     let checkpointed = CheckpointedOffsets::read(files, path)?;
+    // The ids of all directories of the node, from the last time that all of them worked. They tell
+    // whether a disk that was dead is back or has been replaced.
     let earlier_ids = directory_ids::read(files, path).map_err(Error::io(path.display()))?;
 
     Ok(LogDir {

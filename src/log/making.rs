@@ -66,6 +66,7 @@ fn fill(place: &Arc<Place>, dir: &Path, options: &OpenOptions) -> Result<Loaded,
         // No records are missing before the start of a new log.
         explained_start: start,
         log_end_offset: start,
+        // After a crash, only what the checkpoint has recorded is known to be synced.
         recovery_point: if options.clean_shutdown {
             start
         } else {

@@ -88,11 +88,14 @@ impl Log {
         let loaded = recovery::load(&place, view.topic_partition(), &settings, options)?;
 
         // Records are known to have been deleted on purpose only up to this offset. If the log
-        // starts later, the records in between may have been lost.
+        // starts later, the records in between may have been lost, which `load_removals` finds out
+        // and stores.
         let explained_start = loaded.explained_start;
         let mut log = Self::assemble(view, place, settings, options, loaded);
         log.load_removals(explained_start, options)?;
 
+        // The following writes can be repeated later, so a full disk does not fail the opening: a
+        // log that is not open could neither be read nor free any space.
         if let Some(id) = options.owner.topic_id {
             ignore_shortage(log.assign_topic_id(id))?;
         }
@@ -105,7 +108,8 @@ impl Log {
             ignore_shortage(log.store_epochs())?;
         }
 
-        // With an empty active segment, the log may end in offsets that have no records.
+        // With an empty active segment, the log may end in offsets that have no records. Tell the
+        // view whether it does.
         if log.active.segment.size() == 0 {
             log.find_final_gap();
         }
@@ -162,6 +166,10 @@ pub(super) fn ignore_shortage(written: Result<(), Error>) -> Result<(), Error> {
 
 /// Returns the files of a log that was just opened which the next flush must sync: those that the
 /// last process may have left unsynced, and those that the recovery has written.
+///
+/// Each call on `unsynced` marks something as unsynced: `names_changed` the entries of the log's
+/// directory, `dir_changed` the directory's own entry in its parent, and the others the files of
+/// leader epochs, data keys, producer snapshots and indexes.
 pub(super) fn find_unsynced(loaded: &Loaded, options: &OpenOptions) -> Unsynced {
     let mut unsynced = Unsynced::default();
     let was_closed_cleanly = options.clean_shutdown && !loaded.new_dir;

@@ -131,8 +131,9 @@ impl Segment {
         mut epochs: Epochs,
         interval: u32,
     ) -> Result<SegmentUpload, Error> {
-        // Without a valid snapshot at `end`, the producers are replayed while the batches are
-        // checked.
+        // The upload includes the producers' snapshot at `end`. If that file is missing or damaged,
+        // begin with the producers at the segment's start, and replay the batches into them while
+        // the batches are checked.
         let path = self.place().dir().join(names::file(end, names::SNAPSHOT));
         let stored_snapshot = self
             .read_beside(&self.path(names::LOG), &path)?
@@ -150,13 +151,15 @@ impl Segment {
         indexing.add_newest();
         indexing.runs.push(RunStart { plain: indexing.size, stored: size });
         if indexing.has_transactions {
-            // The transaction index may be lost, and readers of a remote segment cannot scan its batches for markers.
+            // The transaction index may be lost, and readers of a remote segment cannot scan its
+            // batches for markers. So if the file is missing, have `aborted` below scan them now.
             self.verify_missing_txn_index();
         }
 
         epochs.truncate_from_end(end);
         let place = self.place().clone();
         let runs = indexing.runs;
+        // The upload reads through wrappers if the segment has references or is encrypted.
         let references = indexing.has_references.then(|| References {
             file: file.clone(),
             place: place.clone(),
@@ -297,6 +300,8 @@ impl File for Decrypting {
                 .decrypt(&stored, &mut plain)
                 .map_err(|error| io::Error::other(error.to_string()))?;
 
+            // The position of the next wanted byte within this run. Only in the first run is it
+            // above 0.
             let from =
                 usize::try_from(position + copied as u64 - start.plain).unwrap_or(usize::MAX);
             let wanted = plain.get(from..).unwrap_or_default();

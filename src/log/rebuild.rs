@@ -30,7 +30,8 @@ pub(super) fn rebuild_producers(
 ) -> Result<Producers, Error> {
     let mut producers = Producers::default();
     let mut replay_from = 0;
-    // Records may already be old when they are written, so producers that wrote to the last segments do not expire.
+    // Expiry goes by the records' timestamps, which may already be old when the records are
+    // written. So a producer that has written to one of the last two segments does not expire.
     let recent_start =
         segments.get(segments.len().saturating_sub(2)).map(|segment| segment.base_offset());
 

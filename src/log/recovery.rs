@@ -77,10 +77,12 @@ pub(super) fn load(
     settings: &LogSettings,
     options: &OpenOptions,
 ) -> Result<Loaded, Error> {
+    // Clean up after a crash and list the files. Without a directory, create an empty log.
     let Some(listing) = tidy::tidy(place)? else { return making::make(place, partition, options) };
     let segments = existing_segments(place, &listing.logs)?;
     let (epochs, epochs_intact) = read_epochs(place, &segments, listing.has_epochs)?;
-    // Taken before the epochs change: up to this offset, records were deleted on purpose.
+    // The offset up to which records are known to have been deleted on purpose, and not lost. It is
+    // derived from the epochs, so it must be taken before they change.
     let explained_start = explained_start(&epochs, epochs_intact, settings, options);
 
     let mut loading = Loading {
@@ -95,6 +97,7 @@ pub(super) fn load(
     };
     loading.rebuild_missing(&listing.unindexed)?;
     let epochs_before = loading.epochs.clone();
+    // Find the end of the log. After a crash, this checks the records above the recovery point.
     let recovered = loading.recover()?;
     // The checkpointed start of the log may be above its end after a power loss.
     let (log_end_offset, producers) = loading.apply_log_start(recovered)?;
@@ -109,6 +112,7 @@ pub(super) fn load(
 
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
+    // A crash may have brought back deleted records whose epochs are gone from the file.
     if !options.clean_shutdown && !is_tiered {
         epochs = with_earlier_epochs(epochs, &segments, log_start_offset, log_end_offset)?;
     }
@@ -134,6 +138,7 @@ pub(super) fn load(
     } else {
         options.recovery_point.min(log_end_offset)
     };
+    // Whether the file of leader epochs is up to date. If not, the caller rewrites it.
     let epochs_stored = epochs_intact && epochs_before == epochs;
     // Close the files: a node may have ten thousand partitions.
     for segment in &segments {
@@ -152,6 +157,7 @@ pub(super) fn load(
         gap: gap.filter(|gap| *gap < log_end_offset),
         was_compacted,
         new_dir: false,
+        // The directory's topic id has not been read here.
         topic_id: None,
     })
 }
@@ -240,7 +246,8 @@ impl Loading<'_> {
             // Do the transaction index first: once the other indexes exist, nothing shows that it may be lost.
             if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
                 // The scan for aborted transactions needs the producers at the segment's beginning.
-                // `aborted` runs that scan, and stores its result in the index file.
+                // `suspect_aborted` asks for that scan, and `aborted` runs it and stores its result
+                // in the index file.
                 self.restore_snapshot(segment.base_offset())?;
                 segment.suspect_aborted()?;
                 segment.aborted()?;
@@ -311,8 +318,9 @@ impl Loading<'_> {
     fn recover_from(&mut self, recovery_point: Offset) -> Result<Recovered, Error> {
         let index = self.segment_index(recovery_point);
         let first = self.segments[index].clone();
-        // If the log was synced exactly up to a roll, the previous segment's indexes may be
-        // incomplete.
+        // A topic that syncs its active segment may have been synced exactly up to a roll. The
+        // previous segment's records are durable then, but its indexes may be incomplete: they are
+        // only synced with the next segment's records.
         if index > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
             self.complete_indexes(index - 1, recovery_point)?;
         }
@@ -395,13 +403,18 @@ impl Loading<'_> {
                     self.remove(&[segment])?;
                     continue;
                 }
+                // Offsets that are missing between the previous segment and this one are a gap,
+                // unless deletion or compaction explains them.
                 self.gap = self.gap.or(self.first_missing(offset, segment.base_offset()));
                 segment.clear_indexes();
             }
 
+            // If the log directory's journal (its write-ahead log) is damaged, it was not replayed.
+            // Put back the batches that it still has for this segment.
             let size = self.mend_from_journal(&segment, position, offset)?;
             // An earlier process may have written the transaction index without syncing it.
             segment.mark_aborted_unsynced();
+            // Check the batches. The segment will be cut at an invalid one.
             let may_cut = true;
             let checked = self.check(&segment, position, offset, producers, epochs, may_cut)?;
             // The check has found the aborted transactions from `offset` on. The first reader
@@ -586,8 +599,10 @@ impl Loading<'_> {
             }
             last_epoch = header.partition_leader_epoch;
 
-            // A lost write leaves invalid bytes, not skipped offsets. Those come from an earlier
+            // A lost write leaves invalid bytes, not skipped offsets. Skips come from an earlier
             // compaction, or from the source of a mirrored topic, and the caller must know of them.
+            // `last_skip` is overwritten on purpose: it is about the last batch only, whose offset
+            // no following batch confirms.
             if !self.settings.compact {
                 last_skip = self.first_missing(next_offset, header.base_offset);
                 has_skips |= last_skip.is_some();

@@ -1,12 +1,13 @@
 //! Records which offsets have left a log, and why, so that replicas can tell a deletion from a
 //! loss.
+//!
 //! A log's start is *explained* if retention or a command is known to have deleted the records
 //! before it. Records between the explained start and the real one are *missing*.
 //!
-//!
-//! They are stored in [`names::REMOVALS`], as one line: a version, four offsets and a checksum. Kafka and earlier
-//! releases would compact the log without updating that file, but they remove it when they open the log, because of
-//! its suffix. A log without the file assumes that any of its tombstones may be gone.
+//! The file [`names::REMOVALS`] has one line: a version, four offsets and a checksum. Kafka and
+//! earlier releases would compact the log without updating that file, but they remove it when they
+//! open the log, because of its suffix. A log without the file assumes that any of its tombstones
+//! may be gone.
 //!
 //! The reason for a log's start is in Kafka's own files. Whoever moves the start also moves the first leader epoch
 //! there, so an epoch that begins before the first segment shows that segments have gone in another way.
@@ -174,6 +175,8 @@ impl Log {
 
         let start = self.log_start_offset();
         let end = self.log_end_offset();
+        // The four offsets are: from where on the log has all tombstones and markers, how far the
+        // logs were compacted from which this one was copied, and the range of missing records.
         // Without the file, any tombstone up to the log end may be gone, and no loss is known.
         let [complete_from, compacted_to, missing_from, missing_to] =
             stored.unwrap_or([end, 0, 0, 0]);
@@ -189,8 +192,9 @@ impl Log {
         let shared = &self.view.removals;
         shared.set([complete_from, compacted_to, missing.start, missing.end]);
         shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
-        // How far commands have deleted records is not stored. Only a tiered log's start counts as
-        // such.
+        // `ordered_start` is the offset before which a command such as DeleteRecords has deleted
+        // the records, and not just this replica's retention. It is not stored, so after a restart
+        // only a tiered log's start counts as such.
         shared.ordered_start.store(if self.view.is_tiered() { start } else { 0 }, SeqCst);
         self.stored_removals = stored;
 

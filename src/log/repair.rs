@@ -165,6 +165,7 @@ impl Copying {
                 Err(error) => return Ok(Some(error.to_string())),
             };
             let header = batch.header();
+            // `remaining` has the offsets of the segment that are still to be copied.
             if self.remaining.is_done(start) {
                 break;
             }
@@ -173,8 +174,8 @@ impl Copying {
                 continue;
             }
 
-            // Another node's encrypted batch cannot be read here. `take` also counts the batch as
-            // copied.
+            // Another node's encrypted batch cannot be read here. `take` checks that the batch is
+            // the next one and has the epoch that this log expects, and counts it as copied.
             let is_accepted = !is_encrypted(header) && self.remaining.take(header, start, epochs);
             if !is_accepted {
                 let offset = header.base_offset;
@@ -239,6 +240,7 @@ impl Log {
         if self.settings.compact || self.was_compacted || self.gap.is_some() {
             return Ok(false);
         }
+        // A repair from remote segments holds this reference as long as it runs.
         if self.repairs.repairing.strong_count() > 0 {
             return Ok(false);
         }
@@ -247,10 +249,12 @@ impl Log {
         if self.repairs.copying.is_none() {
             self.repairs.damaged.extend(damaged);
         }
+        // Copy the intact local records, up to the next damaged batch, which the leader must send.
         self.copy_local_records(now)?;
 
-        // Count only the errors since the repair last made progress. `errors` restarts after a
-        // success, and so may be below its earlier value.
+        // Count only the errors since the repair last made progress. `asked` has the offset that
+        // was last needed from the leader, and the count of errors when it was first needed.
+        // `errors` restarts after a success, and so may be below that count.
         let next = self.repair_offset();
         let (last_asked, errors_before) = self.repairs.asked;
         let has_progressed = next != last_asked;
@@ -324,6 +328,7 @@ impl Log {
         let start = self.local_start_offset();
         let epochs = self.view.epochs();
         let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
+        // Copy the leader's batches, and then the intact local ones up to the next damage.
         let mismatch = copying.copy_fetched(records, start, &epochs)?;
         self.copy_local_records(now)?;
 

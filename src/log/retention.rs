@@ -123,7 +123,8 @@ impl Log {
         self.keep_for_undo(&[]);
         self.view.set_log_start_offset(offset);
         let have_epochs_changed = self.change_epochs(|epochs| epochs.truncate_from_start(offset));
-        // A transaction whose marker was deleted does not hold the last stable offset back.
+        // A transaction whose marker was deleted does not hold the last stable offset back. So
+        // treat the markers below the new start as committed.
         self.producers.high_watermark_moved(offset);
         self.publish_unstable();
 
@@ -308,8 +309,9 @@ impl Log {
             count = self.count_uploaded(&segments, count);
         }
 
-        // If the active segment is due, roll it, because a log always needs one. While older
-        // segments wait for their upload, rolling would only make more small objects.
+        // If the active segment is due, roll it, because a log always needs an active segment. That
+        // waits until all closed segments can go: while some of them wait for their upload, rolling
+        // would only make more small objects.
         if is_active_due && count + 1 >= segments.len() {
             match self.roll(None, now) {
                 Ok(()) => segments = self.view.segments().to_vec(),

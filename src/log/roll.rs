@@ -22,9 +22,9 @@ impl Log {
     /// is only replaced if it cannot hold the offset.
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
-        // A diskless topic's log has references to batches in object storage. For `segment.bytes`
-        // they count with the size of those batches, of which `elsewhere` is the excess in the
-        // buffer.
+        // A diskless topic's log has small references to batches in object storage. For
+        // `segment.bytes` they count with the size of those batches. `elsewhere` is the number of
+        // bytes that this adds for the references in the buffer.
         let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
         let filled = self.settings.counted_size(&active.segment) + buffered;
         let last_relative_offset = first_offset + size.offsets - 1 - active.segment.base_offset();
@@ -35,7 +35,8 @@ impl Log {
         if filled + size.bytes > u64::from(self.settings.segment_bytes) {
             return filled > 0;
         }
-        // The references themselves have a limit too.
+        // The stored size of the references has a limit too, because each of them may cost a
+        // request to the object store when the segment is uploaded.
         if self.settings.diskless
             && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
         {
@@ -104,6 +105,7 @@ impl Log {
         segments.push(segment.clone());
         self.begin_active(segment, now);
         self.view.set_segments(segments);
+        // The end is published with its segment and position, and these have changed.
         self.publish_end(self.log_end_offset());
         Ok(())
     }

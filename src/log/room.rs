@@ -129,11 +129,13 @@ impl Room {
             return true;
         }
         // The disk may refuse space that it shows as free, as under a quota. After such a refusal,
-        // the next calls do not try again.
+        // the next `SKIPS` calls do not try again.
         if reserve.skips > 0 {
             reserve.skips -= 1;
             return true;
         }
+        // There must be a margin beyond the reserve. Prove that by a trial allocation, instead of
+        // trusting the free space that the disk reports.
         let tests_margin = true;
         let allocated = self.allocate_reserve(&mut reserve, tests_margin);
         if allocated.is_err_and(|error| is_disk_full(&error)) {
@@ -142,6 +144,7 @@ impl Room {
         }
 
         tracing::info!(path = %self.dir.display(), "log directory has room again");
+        // Forget the size of the largest write that has failed.
         reserve.refused = 0;
         self.is_full.store(false, Ordering::Release);
         false

@@ -167,8 +167,8 @@ impl<'a> Scanner<'a> {
             position.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
         let (from, needed) = match index {
             Some(from) if from + len <= self.filled => return Ok(&self.buffer[from..from + len]),
-            // The buffer must keep its content, and is extended. The next header comes with the
-            // same read.
+            // The caller wants all bytes of the walk afterwards (`keeps_all`), so the buffer keeps
+            // its content and is extended. The next header comes with the same read.
             Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
             // The buffer starts anew at `position`.
             _ => {
@@ -189,8 +189,8 @@ impl<'a> Scanner<'a> {
         }
 
         let read_position = self.buffer_at + self.filled as u64;
-        // Pin the cached pages before they are read, so that the very pages that were checked are
-        // sent.
+        // The caller may send these bytes straight from the page cache. Then pin their pages before
+        // they are read, so that the very pages that were checked are sent.
         if let Some(loan) = &mut self.loan {
             loan.hold(read_position, end - self.filled);
         }

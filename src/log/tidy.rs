@@ -51,8 +51,8 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Listing>, Error> {
         names = list(place)?;
     }
 
-    // A temporary file from an interrupted replacement of a segment's file. Nothing else would
-    // remove it with its segment.
+    // Remove the temporary files that an interrupted rewrite of a transaction index or a snapshot
+    // has left. They would not be removed together with their segment.
     for name in &names {
         if name.ends_with(".txnindex.tmp") || name.ends_with(".snapshot.tmp") {
             remove(place, name)?;

@@ -69,8 +69,9 @@ impl Log {
         let last =
             segments.last().expect("the first segment begins at the offset or before").clone();
 
-        // Batches are never split. If `offset` is inside of one, the log ends at `offset` all the same, with a gap
-        // before it, as in Kafka.
+        // Find the new size of the last segment, and the offset at which its records then end.
+        // Batches are never split. If `offset` is inside of one, that batch goes as a whole, and
+        // the log still ends at `offset`, with a gap before it, as in Kafka.
         let (size, records_end) = if last.base_offset() == offset {
             // The whole segment goes. It is not read, because damage may be the reason for the truncation.
             (0, offset)
@@ -97,11 +98,14 @@ impl Log {
         self.publish_end(offset);
 
         // The files are changed last. If that fails, they no longer agree with the memory.
+        // Recovery does not check what lies below the recovery point, so after a cut there the
+        // shortened transaction index must be synced at once.
         let was_synced = offset <= self.recovery_point();
         let truncated = self
             .delete_segments(&removed, now)
             .and_then(|()| self.remove_later_snapshots(offset))
             .and_then(|()| cut_segment(&last, size, offset, newest, was_synced))
+            // Adapt the rest: the recovery point, the epochs and the producers.
             .and_then(|()| self.reload(offset, producers));
         if truncated.is_err() {
             self.fail();
@@ -228,7 +232,8 @@ impl Log {
         self.view.set_log_start_offset(log_start);
         self.publish_end(offset);
 
-        // Reset all that describes the old records.
+        // Reset all that describes the old records. Counting the truncation discards the flushes
+        // and compactions that are under way.
         self.count_truncation(offset);
         self.gap = None;
         self.view.set_final_gap(0..0);

@@ -148,6 +148,7 @@ impl State {
     /// Returns the index entries, corrected by the `evidence` of a scan of the batches. Where the
     /// scan says nothing, the file is trusted.
     fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
+        // The first `unchecked` entries came from the file. This process has appended the others.
         let unchecked = self.unchecked.unwrap_or(0);
 
         // First choose the existing entries that the scan cannot overrule, by their markers'
@@ -158,8 +159,8 @@ impl State {
                 // The scan has seen this marker, but may not know where its transaction began.
                 !evidence.knows_beginning
             } else {
-                // The entry was appended by this process, or lies behind damage that ended the
-                // scan.
+                // The scan has not reached this marker. The entry is kept if this process has
+                // appended it, or if it lies behind damage that ended the scan.
                 index >= unchecked || !evidence.is_complete
             };
             if is_kept {
@@ -307,12 +308,14 @@ impl TxnIndex {
         }
 
         let entries = state.corrected(evidence);
+        // Replace all entries. They now count as checked, and so does the absence of a file.
         let kept_count = 0;
         state.splice(kept_count, &entries);
         state.unchecked = None;
         state.is_assumed = false;
 
         let Some(path) = path else { return };
+        // The file has exactly these entries already.
         if state.is_stored() {
             return;
         }

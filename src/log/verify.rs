@@ -120,7 +120,8 @@ impl Segment {
         if searched.end >= bytes.end {
             return Ok(());
         }
-        // A long search is left to a thread that may wait for the disk.
+        // A long search is left to a thread that may wait for the disk: on a thread that serves
+        // sockets, `may_wait` fails with `WouldBlock`.
         if bytes.end - searched.end > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
@@ -150,7 +151,8 @@ impl Segment {
         to: u64,
         offsets: &Range<Offset>,
     ) -> Result<Option<ValidEnd>, Error> {
-        // A long check is left to a thread that may wait for the disk.
+        // A long check is left to a thread that may wait for the disk: on a thread that serves
+        // sockets, `may_wait` fails with `WouldBlock`.
         if to - from > SERVING_BYTES_MAX {
             page_cache::may_wait()?;
         }
@@ -209,6 +211,8 @@ impl Check<'_> {
             .stopping_at(stop)
             .keeping_in(std::mem::take(buffer), loan.map(|loan| loan as _));
 
+        // `end` is the position after the confirmed batches. The batch that was checked last is
+        // `unconfirmed` until the next header is read.
         let mut end = from;
         let mut unconfirmed = None::<ValidEnd>;
         let bad = loop {

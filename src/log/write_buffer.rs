@@ -99,6 +99,7 @@ impl WriteBuffer {
         self.copied[header_start + 12..header_start + 16]
             .copy_from_slice(&header.partition_leader_epoch.to_be_bytes());
         if stamped {
+            // The new crc covers the body too, and a large body is not in the copy.
             let rest = if is_large { &records[body_start..end] } else { &[] };
             stamp(header, &mut self.copied[header_start..], rest);
         }

@@ -146,6 +146,8 @@ pub struct Log {
 impl Log {
     /// Builds a log from the state that recovery has loaded, and publishes its segments, epochs and
     /// offsets to `view`.
+    ///
+    /// All other fields begin as in a log in which nothing is under way. `Log` describes them.
     pub(super) fn assemble(
         view: Arc<PartitionView>,
         place: Arc<Place>,
@@ -205,6 +207,7 @@ impl Log {
             kept_master: None,
             failed: false,
         };
+        // By this much earlier than `segment.ms` the active segment is rolled.
         log.active.jitter_ms = log.jitter();
         log
     }

@@ -34,20 +34,25 @@ pub fn has_deleted(view: &PartitionView) -> Result<bool, Error> {
     Ok(has_deleted)
 }
 
-/// Writes a copy of the log's first segment without the records before the log start. Returns
-/// `None` while that segment is the active one. Reads and writes the disk.
+/// Writes a copy of the log's first segment without the records before the log start. `basis` is a
+/// snapshot of the log's state. The log itself is not changed: the result names the copy and the
+/// segment that it is to replace.
+///
+/// Returns `None` while the first segment is the active one. Reads and writes the disk.
 pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
     let Basis { place, view, settings, .. } = basis;
     let segments = view.segments();
     let start = view.log_start_offset();
     let [first, next, ..] = segments.as_slice() else { return Ok(None) };
 
+    // Remove the files that an interrupted compaction may have left.
     remove_leftovers(place)?;
     let interval = settings.index_interval_bytes.into();
     let master_key = place.master_for_copies(settings)?;
     let base = first.base_offset();
     let end = next.base_offset();
     let aborted = view.aborted_transactions(base, end)?;
+    // The copy gets the same modification time, by which retention goes if there are no timestamps.
     let modified = place.files.modified(&first.path(LOG))?;
 
     let mut output = Output::create(place, base, interval, master_key.as_ref())?;
@@ -56,6 +61,8 @@ pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
     let mut written =
         for_each_batch(first, first_position, &basis.damaged_at, &mut unthrottled, |batch| {
             let header = batch.header();
+            // Transaction markers stay whole even before the log start. Other batches there keep
+            // their header, and only those records that are not deleted.
             if header.base_offset >= start || header.is_control() {
                 output.push(header, batch.bytes())?;
             } else {

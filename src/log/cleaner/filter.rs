@@ -70,6 +70,9 @@ impl Rules<'_> {
     /// Decides how much of a batch the compaction keeps. A first pass counts the records that stay.
     /// The batch is rebuilt in a second pass only if it loses records or gets a delete horizon.
     ///
+    /// `verdict` has what the cleaner has decided from the batch's header: whether all records are
+    /// discarded, whether the header stays even then, and whether the delete horizon has passed.
+    ///
     /// The delete horizon is the time from which the batch's tombstones or its transaction marker
     /// may be removed: `delete.retention.ms` after the first compaction that finds them.
     pub(super) fn filter(&self, batch: &Batch<'_>, verdict: Verdict) -> Result<Kept, RecordsError> {
@@ -96,7 +99,9 @@ impl Rules<'_> {
             return Ok(verdict.without_records(header));
         }
 
-        // The first compaction that finds the batch sets its delete horizon. Later ones keep that value.
+        // The first compaction that finds tombstones in the batch sets its delete horizon, and
+        // later ones keep that value. A marker gets its horizon once it is *idle*, which means that
+        // no record of its transaction is left.
         let starts_horizon =
             (has_tombstones || verdict.idle_marker) && !header.has_delete_horizon();
         if kept_count == record_count && !starts_horizon {

@@ -33,10 +33,11 @@ pub(super) fn group(
 
     for (index, segment) in segments.iter().enumerate() {
         let (more_offsets, more_times) = index_bytes(segment);
-        // A segment's last offset is below the first one of the next segment; relative offsets have 32 bits.
+        // A segment's last offset is below the first one of the next segment.
         let last_offset = segments.get(index + 1).map_or(bounds.end, |next| next.base_offset()) - 1;
         let fits = groups.back().and_then(|group| group.first()).is_some_and(|first| {
-            // An empty segment has no offset that could be out of range.
+            // The indexes store offsets in 32 bits, relative to the group's first offset, which
+            // limits the range of a group. An empty segment has no offset that could exceed it.
             bytes + segment.size() <= bounds.segment_bytes
                 && offset_index_bytes + more_offsets <= bounds.index_bytes
                 && time_index_bytes + more_times <= bounds.index_bytes

@@ -36,6 +36,8 @@ impl Inlining {
         below: Offset,
     ) -> Result<Option<Self>, Error> {
         let segments = view.segments();
+        // Each segment is paired with the next one, at whose base offset it ends. That leaves out
+        // the active segment.
         for pair in segments.windows(2).take_while(|pair| pair[0].base_offset() < below) {
             let old = &pair[0];
             let next = &pair[1];
@@ -48,10 +50,12 @@ impl Inlining {
 
             let place = old.place();
             let base = old.base_offset();
+            // Remove the files that an interrupted compaction may have left.
             remove_leftovers(place)?;
             let interval = settings.index_interval_bytes;
             let master_key = place.master_for_copies(settings)?;
             let output = Output::create(place, base, interval.into(), master_key.as_ref())?;
+            // The offsets whose batches the caller has to fetch. Deleted records are not needed.
             let remaining = base.max(view.log_start_offset())..next.base_offset();
             return Ok(Some(Self { old: old.clone(), output, remaining }));
         }

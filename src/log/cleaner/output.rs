@@ -87,6 +87,8 @@ impl Output {
     ) -> Result<Self, Error> {
         let encryption = match master {
             Some(master) => {
+                // A data key that no segment uses is removed. The claim prevents that until the
+                // new segment is part of the log.
                 let (key, claim) = place.claim_data_key(base_offset, master)?;
                 Some(Encryption { key, nonces: Nonces::random(), claim })
             }
@@ -143,8 +145,9 @@ impl Output {
         if header.max_timestamp > self.newest.timestamp {
             self.newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
         }
-        // The indexes are sparse: a batch gets entries only if `interval` bytes precede it without
-        // any.
+        // The indexes are sparse: a batch gets an entry in the offset index, and the largest
+        // timestamp so far gets one in the time index, only if more than `interval` bytes were
+        // written since the last entry.
         if self.since_index > self.interval {
             let position = u32::try_from(self.size()).unwrap_or(u32::MAX);
             let entry = OffsetEntry { offset: self.relative(header.last_offset()), position };

@@ -59,6 +59,10 @@ fn total_size(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
 
 /// Finds the cleanable part of a log whose records below `checkpoint` are compacted. That part
 /// excludes the active segment, and records that are unsynced, too recent or in open transactions.
+///
+/// Records that are not compacted yet are called *dirty*. Besides the range of offsets, the result
+/// has what is needed to choose among logs: the sizes of the compacted and the cleanable part, and
+/// by how long `max.compaction.lag.ms` is exceeded.
 pub fn candidate(
     view: &PartitionView,
     settings: &LogSettings,
@@ -68,13 +72,18 @@ pub fn candidate(
     let segments = view.segments();
     let start = view.log_start_offset();
     let checkpointed = checkpoint.unwrap_or(start);
-    // The log was truncated since the checkpoint was written, or its records were deleted.
+    // A checkpoint outside the log is invalid: the log was truncated since it was written, or its
+    // records were deleted. Then the whole log counts as dirty.
     let reset = checkpointed < start || checkpointed > view.log_end_offset();
     let first_dirty = if reset { start } else { checkpointed };
     let active_base = segments.last().map_or(first_dirty, |active| active.base_offset());
 
-    // Beyond the last stable offset, records may still be aborted. And an old value may only be removed when the new
-    // one is synced: a power loss could take both. Closed segments are synced every few seconds.
+    // Compaction stops at the first of three offsets:
+    // - The last stable offset, because records beyond it may still be aborted.
+    // - The recovery point, up to which the log is synced. An old value may only be removed when
+    //   the new one is synced, or a power loss could take both. Closed segments are synced every
+    //   few seconds.
+    // - The start of the active segment, which is still being written.
     let mut limit = view.last_stable_offset().min(view.recovery_point()).min(active_base);
     let closed_dirty_segments =
         if first_dirty > active_base { &[] } else { between(&segments, first_dirty, active_base) };

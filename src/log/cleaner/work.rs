@@ -99,13 +99,17 @@ impl Work {
         now: Millis,
         pace: Pace<'_>,
     ) -> Result<Self, Error> {
+        // Remove the files that an interrupted compaction may have left.
         remove_leftovers(&basis.place)?;
         let from = candidate.first_dirty;
         let end = candidate.first_uncleanable;
+        // The range cannot have more keys than offsets, so a short range gets a small map.
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
 
-        // Check the indexes of aborted transactions: if one is lost, aborted records would replace committed ones.
+        // A segment without an index of aborted transactions may have none, or may have lost the
+        // file. Then aborted records would replace committed ones. So have the lookup below check
+        // the batches of such segments.
         let segments = basis.view.segments();
         for segment in segments.iter().filter(|segment| segment.base_offset() < end) {
             segment.verify_missing_txn_index();
@@ -123,8 +127,8 @@ impl Work {
             stats: Stats::default(),
         };
 
-        // Announced before any record is removed, so that a running comparison of replicas notices
-        // it.
+        // Publish up to where this compaction may remove records, before it removes any. A running
+        // comparison of replicas (module `digest`) then notices that records may be gone.
         work.basis.view.raise_compacted_end(end);
         work.build_map(from, pace)?;
         work.stats.map_utilization = work.map.utilization();
@@ -182,6 +186,7 @@ impl Work {
         from: Offset,
         pace: Pace<'_>,
     ) -> Result<bool, Error> {
+        // If a batch is damaged, `damaged_at` gets the base offset of its segment.
         let damaged_at = &self.basis.damaged_at;
         let first = segment
             .locate(from, segment.size())
@@ -196,11 +201,12 @@ impl Work {
         for_each_batch(segment, first.position, damaged_at, pace, |batch| {
             let header = batch.header();
             stats.mapped_bytes += batch.bytes().len() as u64;
-            // A deliberate bug, which the simulator must find, maps aborted records too.
             if header.is_control() {
                 // A marker has no key to map, and only ends its transaction.
                 transactions.control(header, control_type(batch)?);
             } else if !transactions.is_aborted(header)
+                // `is_planted` is true only if the simulator has switched on this deliberate bug,
+                // to prove that it finds it.
                 || faults::is_planted("aborted-value-replaces")
             {
                 for_each_record(batch, |record| {
@@ -212,7 +218,8 @@ impl Work {
                     !is_full
                 })?;
             }
-            // The map covers the batch only if all its keys have fitted.
+            // Advance the offset up to which the map is complete. The map covers the batch only if
+            // all its keys have fitted.
             if !is_full && header.last_offset() >= from {
                 map.seen(header.last_offset());
             }
@@ -224,6 +231,7 @@ impl Work {
     /// Divides the segments that the offset map covers, and all earlier ones, into the groups that
     /// are rewritten.
     fn plan_groups(&mut self) -> Result<(), Error> {
+        // Where the offset map ends. That is before `first_uncleanable` if the map became full.
         let end = self.end();
         let segments = self.basis.view.segments();
         let count = segments.partition_point(|segment| segment.base_offset() < end);
@@ -291,6 +299,7 @@ impl Work {
         pace: Pace<'_>,
     ) -> Result<(), Error> {
         let Self { basis, map, transactions, stats, now, delay_ms, holds_tombstones, .. } = self;
+        // The caller may let the retention of tombstones begin later than now, by `delay_ms`.
         let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
         let mut written = 0;
@@ -312,6 +321,7 @@ impl Work {
             if is_due {
                 stats.expired_batches += 1;
             }
+            // Even then they stay if the caller holds them, because a replica is out of sync.
             let expired = is_due && !*holds_tombstones;
             // Publish that tombstones or markers may be missing below this batch's end: a replica
             // that is further behind has not seen them. Tombstones beyond the offset map are not
@@ -320,6 +330,7 @@ impl Work {
                 basis.view.raise_complete_from(header.next_offset());
             }
 
+            // Decide what can be told from the header, and then filter the records.
             let mut verdict = judge_batch(basis, transactions, batch, expired, output)?;
             verdict.keep_header |= Some(header.next_offset()) == group_end;
             match rules.filter(batch, verdict)? {
@@ -355,6 +366,8 @@ fn judge_batch(
     output: &Output,
 ) -> Result<Verdict, Fault> {
     let header = batch.header();
+    // The header of a producer's batch may have to stay even without records, so that a replica
+    // which rebuilds the producer's state from the log finds its epoch and last sequence numbers.
     let keep_header = basis
         .producers
         .get(&header.producer_id)

@@ -287,11 +287,13 @@ impl Place {
             )))
         })?;
 
+        // The key was wrapped with this context, so it cannot be unwrapped for another partition.
         let context = keys.context(line.base_offset, id);
         let changes = keys.masters.changes();
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
         if opened.is_err() {
             // Remembered so that `PartitionView::locked_by` can report the missing master key.
+            // `changes` counts the changes of the master keys, and tells which of them were tried.
             *keys.locked.lock() = Some((changes, line.base_offset, line.master.clone()));
         }
         let opened = Arc::new(opened.map_err(|error| match error {
@@ -302,6 +304,7 @@ impl Place {
             }
         })?);
 
+        // Limit the cache in the simplest way: a key that is needed again is unwrapped again.
         if table.unwrapped.len() >= OPEN_MAX {
             table.unwrapped.clear();
         }
@@ -321,7 +324,8 @@ impl Place {
         // Only a compaction's key needs a claim to protect it from removal.
         let no_claim = Weak::new();
         let (key, line) = self.new_line(&table, base_offset, master, no_claim)?;
-        // A torn last line must not run into the new one.
+        // A crash may have left the file without its last newline (`is_whole` is false). That torn
+        // line must not run into the new one.
         let mut text = String::from(if table.is_whole || table.len == 0 { "" } else { "\n" });
         line.write(&mut text);
 

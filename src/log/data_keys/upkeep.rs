@@ -1,8 +1,8 @@
 //! Periodic maintenance of a log's data keys: removes those of deleted segments, and rewraps the others with the
 //! topic's current master key.
+//!
 //! Each encrypted segment has a data key, which is one *line* of the log's key file. The key is
 //! stored wrapped (encrypted) by a master key of the operator.
-//!
 //!
 //! The log's actor prepares the maintenance task, and any thread runs it. Keys created meanwhile are left alone.
 
@@ -39,6 +39,9 @@ impl KeysTask {
     /// Prepares the task for a log with these `segments`, or returns `None` if there is nothing to
     /// do. `waiting` has the base offsets of deleted segments whose files await removal. `master`
     /// is the topic's master key, or `None` if its encryption is off.
+    ///
+    /// This only picks the *candidates*, the keys that may be unused. `run` reads their segments to
+    /// find out.
     pub(crate) fn prepare(
         place: &Arc<Place>,
         segments: Arc<Vec<Arc<Segment>>>,
@@ -62,8 +65,9 @@ impl KeysTask {
                 continue;
             }
 
-            // A segment that is still there may have been rewritten with another key, or with none.
-            // Only its file can tell, so its key becomes a candidate, which `run` checks.
+            // A key whose segment is gone is a candidate. A segment that is still there may have
+            // been rewritten: with another key, or with none if the encryption is off. Only its
+            // file can tell, so in these cases its key is a candidate too.
             let has_segment = segments
                 .binary_search_by_key(&line.base_offset, |segment| segment.base_offset())
                 .is_ok();

@@ -82,6 +82,7 @@ impl DataKey {
     ) -> BatchHeader {
         let mut stored = BatchHeader {
             batch_length: plain.batch_length.wrapping_add(OVERHEAD as i32),
+            // All bits of the codec are set: 7 marks the batch as encrypted.
             attributes: plain.attributes | CODEC,
             ..*plain
         };

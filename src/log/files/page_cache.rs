@@ -90,13 +90,15 @@ pub(crate) fn wait_for(file: &dyn File, position: u64, len: usize) -> io::Result
     samples(position, len).try_for_each(|sample| file.read_at(&mut [0], sample).map(drop))
 }
 
-/// Reads ahead for a reader of the `len` bytes at `position`: up to four times as many bytes.
+/// Brings the `len` bytes at `position`, which a reader wants, into the page cache, and up to four
+/// times as many bytes after them.
 ///
 /// Returns `true` if the following bytes were not cached. The reader is then in old records, and
 /// the pages that it has passed are evicted before they push out the newest records.
 ///
-/// `calls_each_fetch` says that the reader calls this again for its next fetch. Then only the bytes
-/// of about one more fetch are loaded, because the headers of that fetch are read before its call.
+/// `calls_each_fetch` says that the reader calls this function for every fetch. Then it is enough
+/// to load about one fetch ahead. That much is needed, because the batch headers of the next fetch
+/// are read before this function is called for that fetch.
 pub(crate) fn read_ahead(
     file: &dyn File,
     position: u64,
@@ -119,14 +121,16 @@ pub(crate) fn read_ahead(
     if let Some(file) = file.as_std()
         && is_old
     {
-        // Where the system cannot load the pages directly, hints must do.
+        // Where the system cannot load the pages directly, hints must do. They are given in small
+        // steps, because the kernel cuts a large hint at its own limit for read-ahead.
         if loaded.is_none() {
             for from in (position..ahead_end).step_by(STEP_BYTES as usize) {
                 system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
             }
         }
 
-        // Evict what has become evictable since the previous fetch, assumed to be of the same size.
+        // Evict the pages that the reader has left behind since its previous fetch, which is
+        // assumed to have been of the same size.
         let from = evictable_before(position.saturating_sub(len as u64));
         if let Some(len) = NonZeroU64::new(evictable_before(position) - from) {
             system().advise(file, from, Some(len), Advice::DontNeed);

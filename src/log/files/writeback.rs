@@ -68,7 +68,12 @@ impl Paced {
     /// writeback.
     ///
     /// The directory's total of written bytes serves as a clock: each entry of the queue has the
-    /// total at which it is due. Returns whether the writeback thread should be woken.
+    /// total at which it is due. The file is queued in two cases:
+    ///
+    /// * With its first unwritten bytes, it is due when the directory has taken `DIRTY_BYTES_MAX`.
+    /// * When its own unwritten bytes reach `STEP_BYTES`, it is due at once.
+    ///
+    /// Returns whether the writeback thread should be woken.
     fn count(self: &Arc<Self>, bytes: u64, end: u64) -> bool {
         self.end.store(end, Relaxed);
         let begins_to_wait = !self.is_waiting.swap(true, Relaxed);
@@ -90,8 +95,8 @@ impl Paced {
                     waiting.push_front((due_at_once, Arc::downgrade(self)));
                 }
             } else {
-                // The queue is full, so these bytes are left to the kernel: forget them, and take
-                // back the flag if this call has set it.
+                // The queue is full, so these bytes are left to the kernel. Take back the flag if
+                // this call has set it, and reset the count of unwritten bytes as after a sync.
                 self.is_waiting.fetch_and(!begins_to_wait, Relaxed);
                 self.synced();
             }

@@ -50,6 +50,7 @@ pub(super) fn fill(
     let mut is_complete = true;
 
     for Write { topic_id, position, bytes, is_after_tear } in writes {
+        // The topic id must match, because a deleted topic of the same name had the same paths.
         let mut fits = *position <= len && belongs(*topic_id, log_topic_id);
         // A deliberate bug, which the simulator must find, lets any bytes in the segment but zeros
         // win over the journal. Only that bug reaches the comparison with `may_overwrite` set.
@@ -93,6 +94,8 @@ fn write(
     match file.write_at(bytes, position) {
         Err(error) if is_disk_full(&error) => {
             let has_room = path.parent().and_then(|dir| files.volume(dir)).is_some_and(|volume| {
+                // The rest is 1/128 of the disk, up to 2 MiB. It is left for the metadata log and
+                // for the deletion of topics.
                 let spared = (volume.total / 128).min(SPARED_BYTES_MAX);
                 volume.free >= bytes.len() as u64 + spared
             });
@@ -132,9 +135,10 @@ impl Mending {
             .max()
     }
 
-    /// Restores what a damaged journal still has of `segment`: writes those of its batches that lie
-    /// behind the segment's valid ones, and syncs the segment. The segment is checked from the
-    /// trusted batch at the byte `position` on, whose offset is `offset`.
+    /// Restores what a damaged journal still has of `segment`: writes those of the journal's
+    /// batches that lie behind the segment's valid ones, and syncs the segment. The caller vouches
+    /// for the segment up to the byte `position`, where the batch with the offset `offset` begins;
+    /// the segment is checked from there on.
     ///
     /// Damage in the journal leaves a hole in the segment. In a partition's only replica, later
     /// batches move up to close it, unless there are transactions, where a lost marker could commit
@@ -163,8 +167,10 @@ impl Mending {
             }
         }
 
+        // `is_alone` means that this is the partition's only replica.
         let closes_holes = owner.is_alone
             && batches.iter().all(|(_, batch, _)| !batch.header().is_transactional());
+        // `valid` is where the segment's valid batches end so far, as a position and as an offset.
         let trusted = ValidEnd { end: position, next_offset: offset };
         let mut valid = skip_valid_batches(&*file, trusted, file.len()?)?;
         let mut has_moved = false;

@@ -275,6 +275,7 @@ impl Journal {
         }
         state.used = used;
         state.push(entry);
+        // The commit will publish that the run is durable up to this offset.
         state.ends.push((run.clone(), end.offset));
         *run.end.lock() = end;
         state.assert_invariants();
@@ -307,6 +308,7 @@ impl Journal {
             return Ok(());
         }
 
+        // Entries are numbered as they are added, and a task waits for the number of its entry.
         // The lock is released during the sync, so that logs can add entries for the next commit.
         let mut entries = std::mem::take(&mut state.entries);
         let last_number = state.added;
@@ -319,6 +321,7 @@ impl Journal {
         state.is_failing = written.is_err();
         let mut still_waiting = BTreeMap::new();
         if written.is_ok() {
+            // Tell each log up to which offset its records are durable now.
             for (run, end) in &ends {
                 run.durable.store(*end, Ordering::Release);
             }
@@ -328,6 +331,7 @@ impl Journal {
             state.gathering =
                 if is_shared { GATHERING_COMMITS } else { state.gathering.saturating_sub(1) };
             state.committed = last_number;
+            // The tasks whose entries were added during the sync wait for the next commit.
             still_waiting = state.waiting.split_off(&(last_number + 1));
         } else {
             // Put the entries back, ahead of those that were added meanwhile.
@@ -421,6 +425,8 @@ impl Journal {
         // The two files together take the configured size, but only a small share of the free room.
         let share = files.volume(&self.dir).map_or(u64::MAX, |volume| volume.free / FREE_SHARE);
         let size = self.size_max().min(share) / 2;
+        // Give up if the disk is so full that the files together would be smaller than the largest
+        // entry, unless they are configured that small. Each needs room for its headers.
         let size_min = (self.size_max().min(ENTRY_BYTES_MAX as u64) / 2).max(ENTRIES_AT as u64);
         if size < size_min {
             return Err(io::ErrorKind::StorageFull.into());

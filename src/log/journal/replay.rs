@@ -3,9 +3,12 @@
 //! The journal is a write-ahead log that all partitions of a log directory share. Its entries are
 //! copies of bytes that were appended to segments. To *release* a segment is to void its entries.
 //!
-//! The node does not wait for it, and a log that cannot be replayed holds up no other. The old files stay until all
-//! their entries are synced in segments; meanwhile the directory gets no new journal. An interrupted replay can be
-//! repeated, because a segment is released here too before it is cut, renamed or removed.
+//! A journal has two files, its *halves*. While it exists, `meta.properties` has a *mark* for it.
+//!
+//! The node does not wait for the replay, and a log that cannot be replayed holds up no other. The
+//! old files stay until all their entries are synced in segments; meanwhile the directory gets no
+//! new journal. An interrupted replay can be repeated, because a segment is released here too
+//! before it is cut, renamed or removed.
 //!
 //! | the journal | its entries |
 //! |---|---|
@@ -72,7 +75,8 @@ impl Replay {
         let is_marked = mark == Some(true);
         let Leftover { halves, segments, released, mut damaged_bytes } =
             Leftover::read(&*files, dir, is_marked)?;
-        // The mark is written only after both files exist, so a missing one has been lost.
+        // The mark is written only after both files exist, so a missing file has been lost. Nobody
+        // knows how much it had: `MISSING` is the largest possible damage.
         if is_marked && halves.len() < HALVES.len() {
             damaged_bytes = MISSING;
         }
@@ -86,6 +90,7 @@ impl Replay {
             .map(|entry| dir.join(&entry.name))
             .collect();
 
+        // A segment's entries are pending until they are written into it. Then they become `None`.
         let mut pending_segments = BTreeMap::new();
         for (name, writes) in segments {
             let pending = Arc::new(Mutex::new(Some(writes)));
@@ -95,7 +100,9 @@ impl Replay {
             losses: Mutex::new(earlier_losses),
             segments: Mutex::new(pending_segments),
             old: Mutex::new(has_journal.then_some(OldFiles { halves, released })),
-            // An unformatted directory cannot have the mark, and is trusted after a crash.
+            // The journal is trusted if no other program can have used the directory since, which
+            // the mark ensures. An unformatted directory cannot have the mark, and its journal is
+            // trusted after a crash.
             is_trusted: mark.unwrap_or(!was_clean),
             dir: dir.to_owned(),
             damaged_bytes,
@@ -157,6 +164,7 @@ impl Replay {
         let segments = self.under(dir);
         let mut mending = Mending { damaged_bytes: self.damaged_bytes, ..Mending::default() };
         for (path, pending) in &segments {
+            // For a damaged journal, collect the entries. Otherwise write them into the segment.
             if self.needs_recovery() {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 let base_offset = names::offset(&name, names::LOG);
@@ -221,8 +229,9 @@ impl Replay {
         }
         for (path, pending) in &released_segments {
             match self.fill(path, pending) {
-                // A topic must be deletable even if its entries cannot be replayed, above all on a
-                // full disk. Its batches are then saved in a file for the operator.
+                // A topic must be deletable even if its entries cannot be replayed, because the
+                // journal is damaged or the disk is full. Its batches are then saved in a file for
+                // the operator.
                 Err(error) if self.needs_recovery() || is_disk_full(&error) => {
                     if let Some(writes) = pending.lock().take() {
                         self.keep_lost_batches(
@@ -264,7 +273,8 @@ impl Replay {
         let Some(OldFiles { halves, .. }) = &mut *old else { return Ok(()) };
         let files = &*self.files;
         let folder = self.dir.join(FOLDER);
-        // The journal's folder is in `losses` as a stand-in until its files are renamed.
+        // A loss is first noted under the path of the journal's folder. That entry of `losses`
+        // stands in for the files until they are renamed below.
         let has_loss = self.losses.lock().contains(&folder);
         if self.damaged_bytes == MISSING {
             let note = self.dir.join(format!("{KEPT}missing"));
@@ -278,6 +288,7 @@ impl Replay {
         // Each file leaves the list when it is gone, so that this can be repeated after an error.
         while let Some((path, crc)) = halves.first() {
             if has_loss {
+                // With the checksum in its name, the file replaces none of an earlier loss.
                 let kept = self.dir.join(format!("{KEPT}{crc:08x}"));
                 files.rename(path, &kept)?;
                 self.losses.lock().insert(kept);

@@ -111,13 +111,16 @@ impl Log {
     /// Returns `None` if the log's own files must be synced instead: for large batches, if more
     /// than the active segment has changed, or if the journal has no room.
     pub fn journal(&mut self) -> Option<Ticket> {
+        // The journal cannot help a log that is unusable, that must write its files again after a
+        // failed sync, or that may lack records since a crash (`gap`).
         let is_healthy = !self.is_failed() && !self.needs_rewriting() && self.gap.is_none();
         let journal = self.journal.as_ref()?;
         if !self.uses_journal() || !is_healthy {
             return None;
         }
 
-        // The entry begins where the last one has ended, or else at the recovery point.
+        // The entry begins where this log's last entry has ended, or else at the recovery point, up
+        // to which the log's own files are synced.
         let segment = &self.active.segment;
         let recovery_point = self.recovery_point();
         let from = match self.live_run().map(|run| *run.end.lock()) {
@@ -133,6 +136,8 @@ impl Log {
             position: segment.size(),
         };
         let len = usize::try_from(to.position.checked_sub(from.position)?).ok()?;
+        // An entry can only have bytes of one segment. It cannot stand in for the sync of other
+        // files or of directory entries, which are listed in `unsynced`.
         if from.segment != to.segment
             || !(1..=ENTRY_BYTES_MAX).contains(&len)
             || self.unsynced.has_any()

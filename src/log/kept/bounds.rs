@@ -39,10 +39,11 @@ impl Bounds {
     /// Returns those of `folders` that must be removed now, each with the part that must go.
     ///
     /// 1. Folders that have expired.
-    /// 2. Folders for undo, the oldest first, until `lacking_bytes` are freed.
+    /// 2. Folders for undo, the oldest first, until the room that the disk lacks (`lacking_bytes`)
+    ///    is freed.
     /// 3. If nothing else is due and the disk is full: the largest [`Kind::Aside`] folder. Its
-    ///    records may have been committed, so it goes only if all such folders together exceed
-    ///    `reserved_bytes`.
+    ///    records were cut from a log although they may have been committed, so it goes only if all
+    ///    such folders together exceed `reserved_bytes` (`log.aside.reserved.bytes`).
     pub fn exceeded<'a>(&self, folders: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
         let (expired, mut undoable): (Vec<_>, Vec<_>) =
             folders.iter().partition(|folder| self.has_expired(folder));

@@ -103,9 +103,11 @@ impl Log {
         folder::remove_folder(&*self.place.files, folder)
     }
 
-    /// Finds the batches before the offset `head` and from the offset `tail` on, as one piece for
-    /// each segment and range. Each piece says whether its segment may be hard-linked instead of
-    /// copied.
+    /// Finds the batches to keep when the log is about to lose its records before the offset `head`
+    /// and those from the offset `tail` on. `kind` is the reason for that cut.
+    ///
+    /// Returns one piece for each segment and range. Each piece says whether its segment may be
+    /// hard-linked instead of copied.
     fn pieces(&self, head: Offset, tail: Offset, kind: Kind) -> Result<Vec<Piece>, Error> {
         let start = self.log_start_offset();
         let end = self.log_end_offset();
@@ -123,6 +125,7 @@ impl Log {
         for (index, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
+            // A segment that begins exactly at the tail is emptied in place, hence the strict test.
             let is_within_tail = base > tail.max(start);
             let is_within_head = next_base.is_some_and(|next_base| next_base <= head);
             let leaves_whole = all_leave_whole || is_within_tail || is_within_head;

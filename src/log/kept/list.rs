@@ -117,7 +117,8 @@ impl LogManager {
     /// Saves the kept folders of a replica that is about to leave the log directory `log_dir`, by
     /// moving them into a new stray: no other replica has their records.
     ///
-    /// Folders with records that were never committed, or that a user has deleted, go with the log.
+    /// Two kinds of folders are not saved, and go with the log: those with records that were never
+    /// committed (`Tail`), and those with records that a user has deleted (`Undo`).
     pub fn spare_folders(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<()> {
         let files = self.files();
         let dir = self.path_of(log_dir, partition)?;
@@ -125,7 +126,8 @@ impl LogManager {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
-        // Of a folder for undo only its note, which describes the deletion, stays on this disk.
+        // A folder for undo has a note, a small file that describes the deletion. Only that note is
+        // moved out of the log's directory, so that it stays on this disk.
         self.leave_notes(log_dir, partition);
 
         folders.retain(|entry| {

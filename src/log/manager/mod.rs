@@ -339,9 +339,9 @@ impl LogManager {
     /// Lowers a log's checkpointed offsets after a truncation, and at once rewrites each checkpoint
     /// file whose offset may now be too high.
     ///
-    /// With too high a recovery point, the next start would trust new, unsynced records. Below too
-    /// high a log start offset, they would count as deleted. After an error the caller must retry
-    /// before the next append.
+    /// With too high a recovery point, the next start would trust new, unsynced records. With too
+    /// high a log start offset, new records below it would count as deleted. After an error the
+    /// caller must retry before the next append.
     pub fn truncated(
         &self,
         log_dir: usize,
@@ -352,12 +352,15 @@ impl LogManager {
         let mut checkpointed = dir.checkpointed.lock();
         let before = checkpointed.get(partition);
         let start = offsets.log_start_offset.unwrap_or(0);
+        // Only offsets that have fallen are urgent. Others are noted by the periodic checkpoint.
         if offsets.recovery_point < before.recovery_point || start < before.log_start_offset {
             checkpointed.note(partition, offsets);
         }
 
-        // Only synced records are compacted. Records appended after the truncation are dirty: otherwise a tombstone
-        // among them would expire before the older values of its key are removed, and those would reappear.
+        // Lower the cleaner's checkpoint to the recovery point, since only synced records are
+        // compacted. Records that are appended after the truncation must count as not compacted.
+        // Otherwise a tombstone among them would expire before the older values of its key are
+        // removed, and those would reappear.
         checkpointed.limit_cleaned(partition, offsets.recovery_point);
 
         // A file may also be too high from an earlier truncation whose write has failed.
@@ -613,8 +616,9 @@ impl LogManager {
             checkpointed.used()
         };
 
-        // Logs that were not opened are as the last process has left them. If that has crashed, one
-        // of them with records is still unchecked.
+        // Logs that were not opened are as the last process has left them. If that process has
+        // stopped cleanly, they are clean. If it has crashed, each such log with records is still
+        // unchecked.
         if dir.clean_shutdown {
             return true;
         }

@@ -69,6 +69,7 @@ impl LogManager {
         let options = OpenOptions {
             // The last clean stop says nothing about a log that this process has opened since.
             clean_shutdown: dir.clean_shutdown && !checkpoint.used,
+            // In both cases a sync of the log may have failed, which its recovery must know.
             reopened: checkpoint.used || dir.had_failed_sync,
             recovery_point: checkpoint.recovery_point,
             log_start_offset: checkpoint.log_start_offset,
@@ -86,17 +87,22 @@ impl LogManager {
         // If this process had the log open and it failed, the journal may still have entries for
         // it. Void them first, because the recovery may cut their records.
         journal.release_own(&path)?;
+        // Replay the entries that the last process has left. If that journal is damaged, `mending`
+        // has them instead, and the log's recovery writes them.
         let mut log = journal.replay().opening(&path, |mending| {
             let options = OpenOptions { mending, ..options };
             let mut log = Log::open_for(view, self.files.clone(), &path, settings, &options)?;
             // If the journal has lost acknowledged records that no other replica has, their offsets
-            // must not be given to other records.
+            // must not be given to other records, so the log skips them. Only a topic that syncs
+            // each record before acknowledging it can have lost any there.
             let may_have_lost = !options.clean_shutdown && !journal.replay().losses().is_empty();
             if may_have_lost && owner.is_alone && log.settings().syncs_each() {
                 ignore_shortage(skip_lost(&mut log, &options))?;
             }
             Ok(log)
         })?;
+        // Two internal topics are synced although no operator has asked for that. They get no
+        // journal, because Kafka cannot start on a directory that has one.
         if !ALWAYS_SYNCED.contains(&&*partition.topic) {
             log.journal = dir.journal.clone();
         }

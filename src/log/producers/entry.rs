@@ -205,6 +205,8 @@ impl ProducerEntry {
             self.check_epoch(header, transaction_version)?;
         }
         if origin == Origin::Client {
+            // While a transaction is being verified, its first batch must not be overtaken by a
+            // later one.
             self.check_verified_sequence(header, verification)?;
             if !may_skip {
                 self.check_sequence(header)?;
@@ -225,6 +227,7 @@ impl ProducerEntry {
         }
 
         self.set_epoch(header.producer_epoch);
+        // This flag is about the first batch after a marker, so it has served its purpose.
         self.may_leave_gap = false;
         // If the sequence numbers go back, other than by wrapping around, the producer has
         // restarted them. Forget its earlier batches, or its next ones would pass for retries of

@@ -261,6 +261,7 @@ impl Producers {
         if header.is_transactional() {
             self.verifications.settle(header);
         }
+        // Save the previous staged state, which is restored if another batch of this append fails.
         self.undo.push((id, staged_before));
         self.staged.insert(id, entry);
         Ok(Staged::Fresh)
@@ -278,10 +279,12 @@ impl Producers {
     ) -> Result<(), ApiError> {
         let header = candidate.header;
         // If the topic was restored, batches of this transaction may have gone to the other topic
-        // of this name, so the producer's next batch may leave a gap in the sequence numbers. That
-        // must be remembered now, because a marker of a later epoch clears the batches that show
-        // it. It is possible for an unknown producer, for one from before the restore, and after an
-        // abort that keeps the epoch.
+        // of this name, so the producer's next batch may leave a gap in the sequence numbers. Note
+        // that now, because a marker of a later epoch clears the batches that show it. The cases:
+        // - The producer is unknown here.
+        // - Its last batch here is from before the restore.
+        // - The transaction is aborted without a new epoch, so the sequence numbers go on after
+        //   batches that may never have arrived here.
         entry.may_leave_gap |= entry.epoch == NO_PRODUCER_EPOCH
             || predates_restore
             || (marker.aborted && entry.epoch == header.producer_epoch);
@@ -315,7 +318,8 @@ impl Producers {
         let header = candidate.header;
         self.check_verification_guard(candidate, entry)?;
 
-        // The next sequence number is not known for an unknown producer, nor after a restore.
+        // The next sequence number is not known for an unknown producer, nor after a restore, so
+        // any number is accepted. After a restore that does not hold for a batch that may overtake.
         let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
         let may_skip = is_unknown || (predates_restore && !candidate.may_overtake);
         let verification = self.verifications.get(header.producer_id);
@@ -326,16 +330,19 @@ impl Producers {
                 return Err(ErrorCode::UnknownProducerId.into());
             }
             if is_out_of_order && entry.leaves_gap(candidate) {
-                // The missing batches may have gone to another topic of this name. With this error
-                // code the producer can go on: without a message it is told to retry, and with one
-                // to abort.
+                // The missing batches may have gone to another topic of this name. The batch is
+                // still refused, since a crash that has lost them looks the same. But the usual
+                // error would end librdkafka's producer, while after `UNKNOWN_PRODUCER_ID` it
+                // aborts and goes on. The Produce handler reads the message as a signal: with one
+                // the refusal is final, and without one the producer is told to retry.
                 let message = if candidate.may_overtake { None } else { error.message };
                 return Err(ApiError { code: ErrorCode::UnknownProducerId, message });
             }
             return Err(error);
         }
 
-        // An unknown producer may begin anywhere, but not ahead of a refused batch that may return.
+        // An unknown producer may begin with any sequence number, but not ahead of an earlier batch
+        // that was refused and may be sent again. `entry` is a copy, which an error discards.
         if is_unknown && candidate.may_overtake && !self.is_first(header) {
             return Err(ErrorCode::UnknownProducerId.into());
         }

@@ -84,7 +84,8 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(i64, ProducerEntry)>, String> {
     let mut producers: Vec<(i64, ProducerEntry)> = Vec::new();
     for chunk in rest.chunks_exact(ENTRY_SIZE) {
         let (id, mut entry) = decode_entry(chunk).map_err(|_| "cut short")?;
-        // The entries of one producer follow each other, the newest last.
+        // The entries of one producer follow each other, the newest last. Merge them: the new entry
+        // takes over the batches of the previous one.
         if let Some((_, earlier)) = producers.pop_if(|(previous_id, _)| *previous_id == id) {
             entry.remember_earlier(&earlier);
         }

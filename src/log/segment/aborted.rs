@@ -39,6 +39,7 @@ impl Segment {
                 Err(truncations) => truncations,
             };
 
+            // Scan the batches for aborted transactions, at first by their headers alone.
             let checks_crcs = false;
             let mut evidence = self.find_aborted(checks_crcs)?;
             if !self.aborted.agrees_with(&evidence) {
@@ -47,8 +48,9 @@ impl Segment {
                 evidence = self.find_aborted(checks_crcs)?;
             }
 
-            // A deleted segment's index is corrected only in memory: the name of its file may
-            // belong to its compacted successor by now.
+            // `correct` makes the entries agree with the scan and marks them as checked, unless the
+            // segment was truncated meanwhile. A deleted segment's index is corrected only in
+            // memory: the name of its file may belong to its compacted successor by now.
             let _renaming = self.renaming.lock();
             let path = if self.is_deleted() { None } else { Some(self.path(names::TXN_INDEX)) };
             self.aborted.correct(&*self.place.files, path.as_deref(), truncations, &evidence);
@@ -149,7 +151,9 @@ impl Segment {
             let (located, marker) = match next_batch(&mut scanner, checks_crcs) {
                 Ok(Some(next)) => next,
                 Ok(None) => {
-                    // Treat all markers as committed, or transactions that have ended would count as open.
+                    // The scan is complete. As a side effect, note in the segment where the oldest
+                    // transaction begins that is still open at its end. For that, treat all markers
+                    // as replicated, or transactions that have ended would count as open.
                     producers.high_watermark_moved(Offset::MAX);
                     let first_open = producers.first_unstable_offset().unwrap_or(Offset::MAX);
                     self.first_open.store(first_open, Ordering::Release);

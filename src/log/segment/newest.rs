@@ -92,6 +92,8 @@ impl Segment {
     ) -> Result<Newest, Error> {
         let mut newest = Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset };
         let Some(last_relative) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
+        // Take the last entry below `offset` from each index: `hint` from the offset index, where
+        // the walk begins, and `indexed` from the time index, with the newest timestamp so far.
         let hint = self.search_offsets(|entries| index::floor_offset(entries, last_relative))?;
         let indexed = self.search_times(|entries| {
             let count = entries.partition_point(|entry| entry.offset <= last_relative);

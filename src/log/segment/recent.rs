@@ -50,7 +50,7 @@ impl Segment {
         recent.end = position + len as u64;
         drop(guard);
 
-        // The node's cache limits how many segments have such a copy.
+        // Register the new copy with the node's cache, which limits how many segments have one.
         if is_new {
             self.place.cache.keeps_recent(self);
         }

@@ -1,9 +1,9 @@
 //! Finds the segments with the records that were deleted at the start of a log. It never joins two
 //! segments that were not neighbours.
+//!
 //! For `vltava undo`, a log hard-links the segments that it deletes into folders beside it. There
 //! is one folder for each *act*: a destructive change, such as a DeleteRecords request. The
 //! folder's *note* has the offsets that the act has deleted.
-//!
 //!
 //! Each kept segment has an empty file `BASE.next.OFFSET`, which names the segment that followed it. So a hole shows,
 //! whatever has made it: a failed link, a replica that began again at its leader's start, or a time without undo.
@@ -75,12 +75,13 @@ impl DeletedPrefix {
         };
 
         // Collect the kept segments of all folders, each with the segment that followed it in the
-        // log. Those below `kept_from` were given up for room.
+        // log. Those below `kept_from` were given up because the disk needed room.
         let kept_from = folders.iter().filter_map(Folder::kept_from).max();
         let mut segments = BTreeMap::new();
         let mut followed_by = BTreeMap::new();
         for Folder { path, .. } in folders {
-            // A later folder may have what compaction has made of an earlier one's segments.
+            // A later folder may have the compacted version of an earlier folder's segments. Prefer
+            // the originals, and take only the segments that follow them.
             let last = segments.keys().next_back().copied();
             let later = base_offsets(files, path)?.into_iter().filter(|base| Some(*base) > last);
             for base in later {
@@ -94,10 +95,12 @@ impl DeletedPrefix {
         }
         segments.retain(|base, _| Some(*base) >= kept_from);
 
-        // The log's own segments continue the kept ones. The deletion has reached the first of
-        // them, or the log start if that is higher.
+        // The log's own segments continue the kept ones. If all kept segments were given up, the
+        // offset before `kept_from` stands in for the last of them.
         let last_kept = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
         let mut in_log = log_bases.into_iter().filter(|base| Some(*base) > last_kept).peekable();
+        // The deletion has reached the first of the log's own segments, or the log start if that is
+        // higher. `taken_to` is the end of what this act has deleted, be it still kept or not.
         let reached = match in_log.peek() {
             Some(&next) if last_kept.is_some() => next.max(start),
             _ => start,
@@ -119,6 +122,8 @@ impl DeletedPrefix {
             .into_iter()
             .take_while(|(base, dir)| is_needed(files, dir, *base, end))
             .collect();
+        // The records that can be restored begin where the act began, or in the first segment that
+        // is left.
         let first = segments.keys().next().map_or(end, |base| note.start.max(*base).min(end));
         Ok(Self { offsets: first..end, taken_to, segments })
     }

@@ -107,6 +107,7 @@ impl LogManager {
                 };
 
                 tracing::warn!(partition = %partition, start = note.start, end, "removing deleted records for good: their replica leaves this disk");
+                // With `kept_from` at the end of the deleted range, no record counts as kept.
                 write_note(
                     files,
                     path,

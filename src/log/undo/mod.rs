@@ -298,7 +298,8 @@ impl Log {
         let mut log_bases = BTreeSet::from_iter(to_link.iter().copied());
         log_bases.extend(self.view.segments().iter().map(|segment| segment.base_offset()));
 
-        // Skip the segments that were given up for room, are linked already, or lie beyond the act.
+        // Skip the segments that were given up for room, or are linked already. Also skip those
+        // beyond the act's end, unless they may have the marker of a transaction of its records.
         to_link.retain(|base| Some(*base) >= folder.kept_from());
         to_link.retain(|base| Some(*base) > last_kept && is_needed(files, &dir, *base, end));
         if to_link.is_empty() {
@@ -332,11 +333,14 @@ impl Log {
         let files = &*self.place.files;
         let dir = self.dir();
         let outcome = folders(files, &dir).and_then(|mut folders| {
+            // `limits` is the last change of the topic's retention or policy, while that can be
+            // undone: the key that identifies the change in the cluster's metadata, and its time.
             if let Some((key, time)) = &settings.limits {
                 let cause = Cause::Limits(key.clone());
                 let has_folder =
                     folders.iter().flat_map(|folder| &folder.note).any(|note| note.cause == cause);
                 if !has_folder {
+                    // Such an act goes on deleting, so it has no end offset.
                     let note = self.new_note(*time, Offset::MAX, cause);
                     add_folder(files, &dir, &mut folders, note)?;
                 }
@@ -375,7 +379,8 @@ fn link(
         if let Some(next) = log_bases.range(base..).nth(1) {
             files.create(&folder.join(front::successor_file(*base, *next)))?;
         }
-        // Nothing checks a kept segment after a power failure, and the plan of an undo counts its records.
+        // Sync the segment first. Nothing checks a kept segment after a power failure, and the plan
+        // that `vltava undo` shows counts its records.
         files.open(&dir.join(names::file(*base, names::LOG)))?.fdatasync()?;
         for name in [names::SNAPSHOT, names::LOG].map(|suffix| names::file(*base, suffix)) {
             match files.link(&dir.join(&name), &folder.join(&name)) {
@@ -386,6 +391,7 @@ fn link(
         }
     }
 
+    // Write the folder's own key file, with the data keys of all its segments.
     data_keys::gather(files, &[dir, folder], folder)?;
     files.fsync_dir(folder)
 }

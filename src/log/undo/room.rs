@@ -55,6 +55,7 @@ impl LogManager {
         let earlier = folder_paths(files, &kept.path)?;
         let mut freed = 0;
         for folder in earlier {
+            // The 0 is the depth: the folder's own segments, without subfolders.
             freed += self.size_of(&folder, 0);
             note_folder_missing(files, &folder);
             remove(files, &folder)?;
@@ -81,6 +82,7 @@ impl LogManager {
 
         // The note is changed before the segments go, so that it never promises too much.
         if let Some(last) = to_delete.last() {
+            // If no segment is left, any offset above the last base offset excludes them all.
             let kept_from = first_kept.or(Some(last + 1));
             let written = write_note(files, &kept.path, &UndoManifest { kept_from, ..note });
             // A full disk may not take the note. That is an error only for a deleted topic: for
@@ -94,6 +96,7 @@ impl LogManager {
                 remove_if_there(files, &kept.path.join(names::file(base, suffix)))?;
             }
         }
+        // Update the folder's size in the node's list of kept folders.
         self.list_kept(Kept { bytes: self.size_of(&kept.path, 1), ..kept.clone() });
         Ok(())
     }

@@ -123,7 +123,8 @@ impl LogManager {
     ) -> Result<PathBuf, Error> {
         let files = &**self.files();
         let dir = self.path_of(log_dir, topic_partition)?;
-        // The note exists already if a crash has come between its write and the rename.
+        // Write the note, with the log's checkpointed offsets, unless it exists already. It does if
+        // a crash has come between its write and the rename.
         if whole_note(files, &dir)?.is_none_or(|(_, noted)| noted.topic_id != whole.topic_id) {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, topic_partition);
@@ -198,6 +199,7 @@ impl LogManager {
     /// Checks and syncs the kept log of a deleted topic, and adds its end offset and its last
     /// leader epoch to its note. Does nothing if the note has them already. Blocks on the disk.
     pub fn check_deleted_log(&self, kept: &Kept, now: Millis) -> Result<(), Error> {
+        // This lock keeps the folder from being restored, or given up for room, meanwhile.
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
@@ -226,6 +228,7 @@ impl LogManager {
         let epoch = Some(log.view().epochs().epoch_for_offset(end - 1).unwrap_or(NONE));
         // A power failure may have taken records since the deletion.
         let is_complete = whole.is_complete && end >= note.end && log.gap().is_none();
+        // Write a new note, with the offsets and the open transactions of the checked log.
         log.note_deletion(Whole { epoch, is_complete, ..whole }, note.since)?;
         // The new note lacks the fact that the oldest segments were removed for room.
         if note.kept_from.is_some()
@@ -239,6 +242,7 @@ impl LogManager {
         }
 
         files.fsync_dir(self.dirs()[kept.log_dir].path())?;
+        // Update the folder's entry in the node's list of kept folders.
         self.note_deleted(kept.log_dir, kept.path.clone());
         Ok(())
     }
@@ -256,10 +260,12 @@ impl LogManager {
         id: TopicId,
         leads: bool,
     ) -> Result<(), Error> {
+        // This lock keeps the folder from being given up for room meanwhile.
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
-        // The leader's copy may begin earlier, and a follower never lowers its log start.
+        // `kept_from` is set if the oldest segments were given up. The leader's copy may then begin
+        // earlier than this one, and a follower never lowers its log start.
         if note.kept_from.is_some() && !leads {
             return Ok(());
         }
@@ -280,6 +286,7 @@ impl LogManager {
             &kept.path,
             &UndoManifest { cause: Cause::Topic(Whole { is_complete: leads, ..whole }), ..note },
         )?;
+        // Rename the directory to the partition's name.
         self.install(kept.log_dir, &kept.path, partition)?;
         self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
         Ok(())
@@ -287,7 +294,7 @@ impl LogManager {
 
     /// Restores records that were deleted from the start of a live log, as the log of a new topic:
     /// fills `target` with the records that `source` has lost by its first deletion at or after the
-    /// time `since`. Does nothing if none of them is kept.
+    /// time `since`. Does nothing if none of them is kept. `topic_id` is the id of the new topic.
     ///
     /// `source_dir` and `log_dir` are the indexes of their log directories. The source's `offsets`
     /// are `None` while it is closed. If it deletes segments during the copy, the copy is repeated.
@@ -314,7 +321,8 @@ impl LogManager {
                 return Ok(());
             }
 
-            // An error counts only if the source has not changed meanwhile.
+            // Link or copy the segments into `staging`. If the source has changed meanwhile, begin
+            // again, and ignore any error, which that change may have caused.
             let gathered = gather(files, &front, &dir, &staging);
             if find_deleted_since(files, &dir, since, log_start)?.segments != front.segments {
                 continue;

@@ -495,6 +495,13 @@ impl PartitionView {
     ///
     /// An epoch is stored with its first batch. A leader that has not written yet has an
     /// *unwritten* epoch, which begins at the log end, and counts here too.
+    ///
+    /// The cases, in the order in which they are tried:
+    ///
+    /// 1. `epoch` is the unwritten epoch.
+    /// 2. The last stored epoch has no records, and the unwritten one takes its place.
+    /// 3. The stored epochs have the answer.
+    /// 4. `epoch` lies between the last stored epoch and the unwritten one.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let unwritten = self.unwritten_epoch();
         if let Some(unwritten) = unwritten

@@ -120,6 +120,8 @@ impl FetchData {
         } else {
             Form::Plain(file)
         };
+        // The slice remembers its segment and offsets, for a check when it is sent. `_hold` counts
+        // its file among those that readers keep open.
         let origin = Origin { segment: segment.clone(), offsets, _hold: place.cache.hold() };
         self.slices.push(RecordsSlice { position, len, form, origin: Some(Arc::new(origin)) });
         self.next_offset = next_offset;
@@ -209,6 +211,7 @@ impl PartitionView {
     /// they are sent.
     fn read_once(&self, range: ReadRange, checks_now: bool) -> Result<FetchData, Error> {
         let ReadRange { from: start_offset, max_bytes, .. } = range;
+        // Taken before the read, because a later compaction says nothing about these batches.
         let compacted_to = self.compacted_to();
 
         let ends = self.ends.lock();
@@ -221,8 +224,9 @@ impl PartitionView {
         let segments = self.segments.load();
         drop(ends);
 
-        // Read before the log start offset: when tiering is switched off, the start moves past the remote segments
-        // first.
+        // Read this flag before the log start offset. When tiering is switched off, the start moves
+        // past the remote segments first, so a reader that sees the flag cleared also sees the new
+        // start.
         let is_tiered = self.is_tiered();
         if start_offset < self.log_start_offset() || start_offset > end.offset {
             return Err(self.out_of_range(start_offset, end.offset));
@@ -243,6 +247,7 @@ impl PartitionView {
             .saturating_sub(1);
         let is_encrypted =
             segments.last().is_some_and(|segment| segment.place().data_keys.in_use());
+        // Encrypted batches are decrypted in memory, so a read of them has a lower limit.
         let mut bytes_left = if is_encrypted { max_bytes.min(DECRYPTED_MAX) } else { max_bytes };
 
         for (index, segment) in segments.iter().enumerate().skip(first) {

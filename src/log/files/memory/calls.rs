@@ -1,4 +1,10 @@
 //! The in-memory implementations of [`File`] and [`Files`], with fault injection.
+//!
+//! A *node* is a file's content, like an inode: `data` is what the process reads, `synced` is what
+//! is durable, and `dirty` lists the changes between them.
+//!
+//! `check_node` and `check_device` fail if a test has broken the file's device. `change` counts a
+//! modifying call, and returns whether the simulated process dies during it.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -86,6 +92,7 @@ impl File for MemoryFile {
             return Err(process_dead());
         }
 
+        // A test can have the disk below a path turn out to be full only at the sync.
         let is_full = state
             .full_at_sync
             .as_ref()

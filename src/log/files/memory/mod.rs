@@ -100,7 +100,8 @@ impl Node {
     /// whole, as `random` decides. If `is_ordered`, the changes reach the disk in order.
     fn after_power_loss(&self, random: &mut Random, is_ordered: bool, quirks: Quirks) -> Vec<u8> {
         let mut data = self.synced.clone();
-        // Up to this index the changes are whole, and at it one is torn. It may lie past the end.
+        // Before this index the changes are whole, at it one is torn, and the later ones are lost.
+        // In about a third of the cases the index lies past the end, so that all changes survive.
         let torn_index = is_ordered.then(|| random.below(self.dirty.len() * 3 / 2 + 1));
 
         for (index, dirty) in self.dirty.iter().enumerate() {
@@ -112,7 +113,7 @@ impl Node {
             };
 
             // Some file systems store the new size without the data, which leaves garbage in the
-            // file.
+            // file. The byte 0xa5 stands for that garbage.
             if let Dirty::Write { position, bytes } = dirty
                 && quirks.leaves_stale_bytes
                 && !is_ordered
