@@ -112,6 +112,8 @@ fn led_replicas(context: &Context, topic: &TopicImage) -> Vec<Arc<Replica>> {
 ///
 /// Runs for as long as the node does. A writer that has panicked is started again, and disturbs no
 /// other.
+///
+/// `lake` is the object storage with the tables, and `remote` the external catalog, if any.
 pub async fn run(
     context: Arc<Context>,
     mut admission: watch::Receiver<Admission>,
@@ -122,13 +124,16 @@ pub async fn run(
     let _ = admission.wait_for(|state| *state == Admission::Serve).await;
     let shared = Rc::new(Shared::new(&context, lake, remote));
 
+    // Changes whenever the broker has published a new image of the metadata.
     let mut metadata_changes = context.shown.subscribe();
     let mut previous_image = Arc::<Image>::default();
+    // The names of the topics that have a table.
     let mut topic_names = BTreeSet::new();
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
     // The replicas that this broker led in the last image, by topic.
     let mut replicas: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
     let mut other_tasks = JoinSet::new();
+    // This task looks after the tables without a writer: turned off, or of a deleted topic.
     other_tasks.spawn_local(idle::run(shared.clone()));
 
     loop {
@@ -136,7 +141,8 @@ pub async fn run(
         // Remove the finished tasks from the set.
         while other_tasks.try_join_next().is_some() {}
 
-        // The end offsets of a deleted topic are known only to its former leaders.
+        // The end offsets of a deleted topic are known only to its former leaders. So this broker
+        // notes for the partitions that it has led how many of their records the table lacks.
         for (id, led) in replicas.drain(..) {
             let is_deleted = image.topics.name(id).is_none();
             if is_deleted && !led.is_empty() {
@@ -158,6 +164,7 @@ pub async fn run(
             }
         }
 
+        // Dropping a `Running` stops its writer. One that has ended is started again below.
         writers.retain(|id, running| to_write.contains(id) && !running.task.is_finished());
         for topic_id in to_write {
             writers.entry(topic_id).or_insert_with(|| Running {

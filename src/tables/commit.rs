@@ -89,6 +89,7 @@ impl<E: Entries> Table<'_, E> {
         // A random id that is not negative.
         let snapshot_id = i128::from_be_bytes(entropy()) as i64 & i64::MAX;
         let sequence = self.metadata.last_sequence_number.saturating_add(1);
+        // If the columns have changed, the commit adds a schema with a new id.
         let mut schema = change.layout.schema.clone();
         let is_evolved = schema != self.layout.schema;
         if is_evolved {
@@ -103,6 +104,8 @@ impl<E: Entries> Table<'_, E> {
             let files =
                 self.take_files(&mut manifests, content, change, snapshot_id, sequence).await?;
             if !files.is_empty() {
+                // The name of each new file has a random part, and the sequence number of the
+                // writers' last commit.
                 let url = self.folder.new_url(self.mark.sequence, ".avro");
                 let (manifest, bytes) =
                     Manifest::write(url, snapshot_id, sequence, &schema, &self.spec, &files)?;
@@ -206,6 +209,7 @@ fn summary(parent: Option<&Snapshot>, change: &Change, manifests: &[Manifest]) -
         (name, before.map(|before| before.saturating_add(growth)))
     };
 
+    // A commit adds at most one data file.
     let added_data = change.added.iter().find(|file| file.content == DATA);
     let figures = [
         ("added-data-files", Some(added_data.is_some().into())),

@@ -192,10 +192,13 @@ impl Erasure {
         deadline: Instant,
         moment: impl Fn() -> Moment,
     ) -> Result<Option<String>> {
+        // `self.manifests` has the manifests that are done. `self.files` has the data files that
+        // are done, by their sequence numbers, which are unique: no commit adds two data files.
         loop {
             if table.entry.is_external {
                 return Err("it is in another catalog: use DELETE there, rewrite its files and expire its snapshots".into());
             }
+            // An erasure must delete files. There is no time of expiry while deletions are paused.
             if moment().expiry.is_none() || table.metadata.is_off(COLLECTS) {
                 return Err(format!(
                     "no file may be deleted: deletions are paused, or it has {COLLECTS}=false"
@@ -234,6 +237,7 @@ impl Erasure {
             table.commit(&Change { operation: "overwrite", manifests, ..change }, moment()).await?;
         }
 
+        // Earlier snapshots still have the rows, so delete them with their files.
         if self.executes {
             table.drop_history(moment()).await?;
         }
@@ -313,6 +317,7 @@ impl<E: Entries> Table<'_, E> {
     async fn drop_history(&mut self, moment: Moment) -> Result<()> {
         let mut change = self.no_change();
         change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
+        // The writers' state (the mark) records up to which sequence number snapshots have expired.
         change.mark.expired = self.metadata.last_sequence_number;
         self.commit(&change, moment).await?;
 
@@ -332,7 +337,8 @@ impl<E: Entries> Table<'_, E> {
             }
         }
 
-        // Metadata files and the hint have no rows. A file with a later sequence number may belong
+        // Metadata files and the hint have no rows, and stay. A file's name has the sequence number
+        // of the commit that it builds on, so one with the present number or a later one may belong
         // to a commit that is under way.
         let is_unneeded = |url: &String| {
             let has_no_rows =

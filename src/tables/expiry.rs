@@ -59,6 +59,8 @@ impl<E: Entries> Table<'_, E> {
 
     /// If an expiry is due, commits the removal of the snapshots, branches and tags whose time has
     /// ended, and then deletes the files that only they have used.
+    ///
+    /// `retention_ms` is the maximum age of snapshots, unless their branch or the table sets one.
     pub(crate) async fn expire(&mut self, retention_ms: Millis, moment: Moment) -> Result<()> {
         let expiry = expiry_times(&self.metadata, retention_ms)?;
         // There is no such time while deletions are paused.
@@ -70,6 +72,7 @@ impl<E: Entries> Table<'_, E> {
         let mut change = self.no_change();
         let current_manifests: BTreeSet<_> =
             self.manifests().await?.into_iter().map(|manifest| manifest.manifest_path).collect();
+        // The snapshots of the main branch: the current one and its ancestors.
         let main_snapshot_ids: BTreeSet<_> =
             self.metadata.history().iter().map(|snapshot| snapshot.snapshot_id).collect();
         change
@@ -91,9 +94,12 @@ impl<E: Entries> Table<'_, E> {
                 break;
             }
         }
+        // The manifests of the current snapshot are certainly still needed.
         files.retain(|url, _| !current_manifests.contains(url));
 
-        // The note is written before the commit, so that a crash in between forgets no file.
+        // The note is written before the commit, so that a crash in between forgets no file. It
+        // also has the range of sequence numbers that expire now (`mark.expired` before and after),
+        // in which `sweep` looks for the files of failed commits.
         let note = Note { from: self.mark.expired, to: change.mark.expired, files };
         let url = self.folder.new_url(self.mark.sequence, NOTE_ENDING);
         self.folder.put(&url, serde_json::to_vec(&note)?).await?;
@@ -114,8 +120,9 @@ impl<E: Entries> Table<'_, E> {
         shared: Option<&BTreeSet<String>>,
         files: &mut DeletionCandidates,
     ) -> Result<()> {
-        // Each candidate has the lowest sequence number of a manifest that could list it. No
-        // manifest lists a manifest or a manifest list, hence `i64::MAX` for these.
+        // Each candidate has the lowest sequence number of a manifest that could list it, so that
+        // `unused` need not read older manifests. No manifest lists a manifest or a manifest list,
+        // hence `i64::MAX` for these.
         files.insert(snapshot.manifest_list.clone(), i64::MAX);
         for manifest in self.folder.manifests(snapshot).await? {
             let is_branch_only =
@@ -126,6 +133,7 @@ impl<E: Entries> Table<'_, E> {
                 let listed = self.folder.files::<AnyFile>(&manifest).await?;
                 let candidates =
                     listed.into_iter().filter(|file| is_branch_only || file.status == DELETED);
+                // A note has room for only `FILES_MAX` files. Further ones stay in the store.
                 for file in candidates.take(FILES_MAX.saturating_sub(files.len())) {
                     let since = if is_branch_only { 0 } else { file.sequence_number.unwrap_or(0) };
                     files.insert(file.data_file.file_path, since);
@@ -146,15 +154,20 @@ impl<E: Entries> Table<'_, E> {
         let (notes, others): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));
 
-        // Skip a note whose commit this version of the table does not show yet.
+        // `number_below` returns the sequence number in a file's name, if that is below both its
+        // argument and the writers' last commit. Here that skips a note whose commit this version
+        // of the table does not show yet.
         for url in notes.into_iter().filter(|url| self.number_below(url, i64::MAX).is_some()) {
             let Note { from, to, mut files } = self.folder.json(&url).await?;
-            // Old manifests and metadata files, and then old data files, become candidates too.
+            // Old manifests become candidates too, and old metadata files that the table no longer
+            // lists.
             for other in &others {
                 if self.number_below(other, to).is_some() && !self.has_metadata_file(other) {
                     files.insert(other.clone(), i64::MAX);
                 }
             }
+            // So do old data files. They are in numbered folders, one for each `COMMITS_IN_FOLDER`
+            // commits, so only the folders of the note's range are listed.
             for number in (from / COMMITS_IN_FOLDER..=to / COMMITS_IN_FOLDER).take(FOLDERS_MAX) {
                 for data_url in self.folder.list(&self.folder.data(number)).await? {
                     if let Some(since) = self.number_below(&data_url, to) {
@@ -181,6 +194,7 @@ impl<E: Entries> Table<'_, E> {
     /// Returns the URLs of those `candidates` that no snapshot uses. Each manifest is read at most
     /// once, and only if it is recent enough to have one of them.
     async fn unused(&self, candidates: &DeletionCandidates) -> Result<Vec<String>> {
+        // Each candidate comes with the lowest sequence number of a manifest that could list it.
         let since = candidates.values().copied().min().unwrap_or(i64::MAX);
         // Begin with all candidates, and strike out each one that is found. They are compared by
         // name.

@@ -34,15 +34,18 @@ fn is_idle(image: &Image, table: &str) -> bool {
 /// retention.
 pub(crate) async fn run(shared: Rc<Shared>) {
     let context = shared.context();
+    // The erasure that is under way, if any. It takes several steps.
     let mut job = Job::default();
     let is_idle = |name: &str| is_idle(&context.image(), name);
     loop {
+        // The retention is applied once in `INTERVALS` commit intervals.
         let interval = u64::from(context.config.load().iceberg_commit_interval_ms().unsigned_abs());
         let due = Instant::now() + Duration::from_millis(INTERVALS * interval);
 
         // Serve orders until the retention is due. Without an order, an unfinished erasure is
         // forgotten.
         while Instant::now() < due {
+            // Wait until the retention is due, or until there is an order for an idle table.
             pause(context, due, is_idle).await;
             match context.tables.orders.open().into_iter().find(|(name, _)| is_idle(name)) {
                 Some((name, order)) => job.advance(&shared, &name, &order).await,
@@ -105,6 +108,7 @@ async fn try_note_lack(
     ends: &BTreeMap<PartitionId, Offset>,
 ) -> Result<()> {
     let context = shared.context();
+    // Only a limited number of writers may work on their tables at a time, and this counts as one.
     let _turn = shared.turns.acquire().await?;
     let image = context.image();
     let Some((name, before)) = tables::table_of_topic(&image, topic_id) else { return Ok(()) };
@@ -123,6 +127,7 @@ async fn try_note_lack(
         return Ok(());
     }
 
+    // Each former leader has its own count in the entry, for the partitions that it has led.
     let mut after = before.clone();
     after.lacking.insert(context.node_id, Count { total, last: Some(context.clock.now()) });
     context.swap(name, Some(&before), &after).await

@@ -86,6 +86,7 @@ fn feed(shape: &Shape, cell: &Cell<'_>, hash: &mut Context) {
             filled.sort_by_key(|(member, _)| &member.name);
             put(4, filled.len() as i128);
             for (member, item) in &filled {
+                // The field's name is hashed as bytes, for which the shape does not matter.
                 feed(shape, &Cell::Bytes(member.name.as_bytes().into()), hash);
                 feed(&member.shape, item, hash);
             }
@@ -212,7 +213,8 @@ impl<E: Entries> Table<'_, E> {
     /// Deletes the rows that this turn's records replace, by adding files of deletions to `change`.
     /// `keys` are the keys of those records.
     ///
-    /// If a key turns out to have changed its partition, the table is marked as possibly stale.
+    /// If a key turns out to have changed its partition, the order of its records is unknown, so
+    /// the writers' state (`change.mark`) notes that the table may have stale rows.
     pub(crate) async fn delete_replaced(&self, mut keys: Keys, change: &mut Change) -> Result<()> {
         // First the rows of the new file that later records of the same turn have replaced.
         let replaced = std::mem::take(&mut keys.replaced);
@@ -224,7 +226,8 @@ impl<E: Entries> Table<'_, E> {
             change.operation = "overwrite";
         }
 
-        // Then the rows with these keys in all older files.
+        // Then the rows with these keys in all older files. `by_high` has an entry for each key, so
+        // nothing is read if the turn has no keys.
         let keys = Arc::new(keys);
         let manifests = self.manifests().await?;
         for manifest in
@@ -256,6 +259,7 @@ impl<E: Entries> Table<'_, E> {
             }
         }
 
+        // Only the first reason for stale rows is kept.
         change.mark.stale = change.mark.stale.take().or(stale.map(str::to_owned));
         Ok(())
     }

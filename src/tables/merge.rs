@@ -56,7 +56,8 @@ fn choose_files(
     }
 
     // Leave out the files that are older than another engine's deletions, because the deleted rows
-    // would return in the new file.
+    // would return in the new file. Also leave out those with very many rows, which compress well
+    // but would make a merge endless.
     let last_foreign_deletion = manifests
         .iter()
         .filter(|manifest| manifest.content != DATA && !is_own(manifest))
@@ -65,6 +66,8 @@ fn choose_files(
     candidates
         .retain(|live| live.sequence > last_foreign_deletion && live.file.record_count <= ROWS_MAX);
 
+    // A file's class is its range of sizes together with its columns. A file beyond the last range
+    // has no class, and is not merged.
     full_class(candidates, |LiveDataFile { file, .. }| {
         let size = CLASS_BYTES.iter().find(|end| file.file_size_in_bytes < **end)?;
         // The second part of a file's name stands for its columns.
@@ -84,6 +87,7 @@ impl<E: Entries> Table<'_, E> {
         damaged: &mut BTreeSet<String>,
         moment: impl Fn() -> Moment,
     ) -> Result<()> {
+        // The table's property `vltava.merge.enabled=false` leaves all merging to another engine.
         while !self.metadata.is_off(MERGES) {
             // Only the files of the manifest that still takes new files are merged.
             let mut others = self.manifests().await?;
@@ -98,6 +102,7 @@ impl<E: Entries> Table<'_, E> {
             let files = choose_files(candidates, &others);
 
             // Of the other manifests, the writer's own with data may be merged, the oldest first.
+            // That is due when eight of them have about the same number of live files.
             others.retain(|manifest| is_own(manifest) && manifest.content == DATA);
             others.reverse();
             let manifests = full_class(others, |manifest| {
@@ -121,6 +126,7 @@ impl<E: Entries> Table<'_, E> {
                         .flatten()
                         .map(|manifest| manifest.manifest_path)
                         .collect();
+                    // A commit merges the manifests that its change names.
                     Change { manifests, ..self.no_change() }
                 }
             };

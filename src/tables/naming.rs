@@ -65,6 +65,7 @@ pub(crate) async fn find_or_reserve_table(
         is_external: catalog.remote.is_some(),
         metadata: None,
         lacking: Default::default(),
+        // The highest sequence number that this cluster has tried to commit to a remote catalog.
         claimed: if catalog.remote.is_some() { Some(0) } else { None },
     };
 

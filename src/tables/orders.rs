@@ -50,6 +50,8 @@ impl Job {
     /// Takes one step of an order. Returns the report for the operator, or `None` if more steps are
     /// needed.
     async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
+        // The erasure that the last step has left unfinished. Any other order, or an error, drops
+        // it.
         let unfinished = self.0.take();
         let mut table = Table::open(&shared.catalog, name).await?;
         let (columns, values, containing) = match &order.task {
@@ -60,8 +62,9 @@ impl Job {
             Task::Erase { columns, values, containing } => (columns, values, *containing),
         };
 
-        // Continue the erasure of the last step if it is of the same order and table.
+        // An erasure builds files, which only a limited number of writers may do at a time.
         let _buffer = shared.buffers.acquire().await?;
+        // Continue the erasure of the last step if it is of the same order and table.
         let id = [order.id.clone(), table.folder.url.clone()];
         let mut erasure = match unfinished.filter(|(unfinished_id, _)| *unfinished_id == id) {
             Some((_, erasure)) => erasure,
@@ -106,7 +109,8 @@ async fn set_properties(
         String::from_iter(after.properties.iter().map(|(name, value)| format!("{name}={value}\n")));
     // Without any properties to set, the order only lists the present ones.
     if !properties.is_empty() {
-        // Refuse values with which the writer could not work out what expires.
+        // Refuse values with which the writer could not work out what expires. Only the error is
+        // of interest, so any retention will do.
         let retention_ms = 0;
         retention::expiry_times(&after, retention_ms)?;
         if let Some(days) = retention::days(&after, table.mark.kind)? {
@@ -152,6 +156,7 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
         // Have the other catalog delete its old metadata files, unless the table says otherwise.
         let unset = TIDY.iter().filter(|(name, _)| !table.metadata.properties.contains_key(*name));
         let properties = unset.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        // `true` commits them: a dry run has returned above.
         set_properties(table, &properties, true).await?;
 
         // The changed entry begins the move, and opening the table finishes it or takes it back.

@@ -1,8 +1,8 @@
 //! Reads the committed records of a topic from its leaders, up to the ends that its partitions had
 //! when the writer's turn began.
+//!
 //! The writer copies a topic into an Iceberg table, in periodic *turns*. The table's *mark* has a
 //! position for each partition: the offset up to which the table has its records.
-//!
 //!
 //! A partition that fails is left out until the next turn, and the others go on.
 
@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
                 LedPartition { number, leader: partition.leader, epoch: partition.leader_epoch };
             match led.leader {
                 NONE => reader.fail(led, "it has no leader"),
-                // A leader of an older release would not mask the records for a table.
+                // A leader of an older release would not mask (hide) the fields of records that
+                // must not appear in a table.
                 id if !support::TABLES.is_on_broker(image, id) => {
                     reader.fail(led, format!("broker {id} runs {}", support::TABLES.lacked_by));
                 }
@@ -88,7 +89,8 @@ impl<'a> Reader<'a> {
             }
         }
 
-        // Send one ListOffsets request to each leader, all at once.
+        // Send one ListOffsets request to each leader, all at once, in the latest version that it
+        // supports.
         let requests = by_leader.iter().map(async |(leader, partitions)| {
             let request =
                 offsets::request(partitions.iter().map(|led| (reader.target(*led), LATEST)));
@@ -249,7 +251,8 @@ impl<'a> Reader<'a> {
         let answer = fetch::send(&leader, &request).await;
 
         let mut chunks = Vec::new();
-        // Counted as empty until a partition proves otherwise.
+        // `empty_fetches` counts the fetches in a row without progress. This one counts until a
+        // partition proves otherwise.
         self.empty_fetches += 1;
         // In reverse, so that the partitions which return to the front of the queue keep their
         // order.
@@ -340,9 +343,12 @@ impl<'a> Reader<'a> {
         ClientError::check(data.error_code, None)?;
 
         let position = mark.positions.entry(led.number).or_default();
+        // Remember the leader's epoch: an earlier leader may lack these records, and must not be
+        // believed afterwards.
         position.leader = led.epoch;
 
-        // The leader's log lacks records that the table has, as after an unclean election.
+        // The leader's log lacks records that the table has, as after an unclean election. Move the
+        // position back to where they diverge, and count the offsets that the log has lost.
         let diverging = &data.diverging_epoch;
         if diverging.end_offset >= 0 {
             mark.diverged.add(position.diverge(diverging.epoch, diverging.end_offset), now);
@@ -360,7 +366,7 @@ impl<'a> Reader<'a> {
         }
 
         // Compaction leaves gaps between batches, and within a batch that has fewer records than
-        // offsets.
+        // offsets. The writer must know of any gap, because tombstones may have been in it.
         let mut next = position.offset;
         for batch in split(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             let header = batch.header();
@@ -370,6 +376,8 @@ impl<'a> Reader<'a> {
         }
 
         let chunk = self.chunk(led, position.offset, data);
+        // The chunk counts only if it reaches beyond the position, and that is before the turn's
+        // end.
         Ok((position.offset < chunk.end()?.min(end)).then_some(chunk))
     }
 

@@ -47,6 +47,7 @@ pub(crate) fn expiry_times(
     // For each snapshot, the latest time until which any branch or tag holds it.
     let mut held_until = BTreeMap::new();
     for (name, reference) in refs {
+        // Each limit comes from the reference, or else from the table, or is the last argument.
         let min_kept = limit(metadata, &reference, "min-snapshots-to-keep", 1)?;
         let max_age = limit(metadata, &reference, "max-snapshot-age-ms", retention_ms)?;
         let max_ref_age = limit(metadata, &reference, "max-ref-age-ms", Millis::MAX)?;
@@ -115,8 +116,9 @@ pub(crate) fn days(metadata: &Metadata, kind: Kind) -> Result<Option<i64>, Strin
 }
 
 impl<E: Entries> Table<'_, E> {
-    /// Removes the data files of the days that are older than [`DAYS`] allows, with one commit for
-    /// each manifest. The files are deleted from the store later, when their snapshots expire.
+    /// Removes the data files of the days that are older than the table's property [`DAYS`]
+    /// (`vltava.retention.days`) allows, with one commit for each manifest. The files are deleted
+    /// from the store later, when their snapshots expire.
     pub(crate) async fn drop_old_days(&mut self, moment: Moment) -> Result<()> {
         let today = moment.expiry.and_then(|now| self.day(now));
         // Nothing is dropped while deletions are paused, or if the table has no such retention.
@@ -127,7 +129,8 @@ impl<E: Entries> Table<'_, E> {
             |day: Option<i32>| day.is_some_and(|day| i64::from(today) - i64::from(day) > days_kept);
 
         loop {
-            // A manifest with another partition spec does not tell its days, so it may be old too.
+            // Find the manifests whose first day is too old. A manifest with another partition spec
+            // does not tell its days, so it may be old too.
             let mut due = self.manifests().await?;
             due.retain(|manifest| {
                 manifest.content == DATA

@@ -63,8 +63,9 @@ pub(crate) fn own_members(kind: Kind) -> Vec<Member> {
     }
 
     let mut members = vec![Member::named("_kafka", Shape::Struct(kafka))];
-    // Some readers skip files only by top-level columns, so the times are repeated there. A plain
-    // table does not get these columns, because a query by them would miss its old rows.
+    // Add the record's timestamp, and the time at which the table got the row (`WRITTEN`), at the
+    // top level: some readers skip files only by such columns. A plain table, the unpartitioned
+    // kind of release 0.3.0, does not get them, because a query by them would miss its old rows.
     if kind != Kind::Plain {
         members.extend(["_timestamp", WRITTEN].map(|name| scalar_column(name, Scalar::Instant)));
     }
@@ -150,7 +151,8 @@ impl<'a> Draft<'a> {
         let headers = record.headers.map(|header| {
             Cell::Items(vec![Cell::text(String::from_utf8_lossy(header.key)), bytes(header.value)])
         });
-        // The raw value is kept if the columns lack a part of it, or may have it wrong.
+        // The raw value is kept if the columns lack a part of it, or may have it wrong. The schema
+        // is *guessed* if nothing ties its id to this topic, so that it may be another registry's.
         let is_guessed = value_type.is_some_and(|value_type| value_type.parsed.is_guessed);
         let raw = if self.error.is_some() || is_guessed { record.value } else { None };
         let schema = value_type.map_or(Cell::Null, |value_type| {
@@ -252,6 +254,8 @@ impl Rows {
     /// Adds the records of `chunk` that lie before the offset `end` as rows, and moves the
     /// partition's `position` past them. Returns `Some` if it has to stop at an earlier record,
     /// with the reason.
+    ///
+    /// Fails if a record fits no columns even as a raw value, or if the file cannot be written.
     pub(crate) fn add(
         &mut self,
         chunk: &Chunk,
@@ -299,6 +303,8 @@ impl Rows {
         } else {
             None
         };
+        // `WITHHELD` is the reason that the leader does not know the record's schema yet. A table
+        // that takes all values as bytes has no `schemas`.
         let typed = match (masking_failure, &mut self.schemas) {
             (Some(WITHHELD), _) => Err(Unusable::NotYet(
                 "the topic is masked, and the record's schema is unknown".to_owned(),
@@ -349,6 +355,8 @@ impl Rows {
         let key = self.find_type(topic_partition, record, is_key)?;
         let is_key = false;
         let value = self.find_type(topic_partition, record, is_key)?;
+        // The value goes into its column undecoded if the table uses no schemas, or if no type was
+        // looked for.
         let is_bytes =
             self.schemas.is_none() || (record.value.is_some() && matches!(value, Ok(None)));
         // Decode before columns are planned, so that bytes which only look like a schema id add no
@@ -374,6 +382,7 @@ impl Rows {
             }
         }
         if self.kind == Kind::Last {
+            // Remember the key, so that its earlier rows are deleted, in this file and older ones.
             self.keys.note(draft.identity, partition, has_row);
         }
         Ok(())
@@ -394,9 +403,13 @@ impl Rows {
             Some((key_type, cell)) if key_error.is_none() => Some(identity(key_type.shape(), cell)),
             _ => draft.record.key.map(|key| identity(BYTES, &bytes(Some(key)))),
         };
+        // End the file if this turn has too many keys, or another key whose hash has the same first
+        // half.
         if draft.identity.is_some_and(|identity| !self.keys.has_room(identity)) {
             return Err(Obstacle::Stop(Stop::Full));
         }
+        // The key's earlier row may have the hash of its decoded form, and then stays. So note that
+        // the table may have stale rows.
         if key_error.is_some() && draft.key.is_none() {
             self.keys.stale =
                 Some("a key could not be decoded, and has replaced no row with a decoded key");
@@ -453,6 +466,7 @@ impl Rows {
             return plan.clone().map_err(unfit);
         }
 
+        // The table's columns with those that these types need. A failure is remembered too.
         let (layout, sources) = match self.layout.with(&draft.members(self.kind)) {
             Ok(grown) => grown,
             Err(why) => {

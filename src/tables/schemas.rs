@@ -104,6 +104,13 @@ impl Schemas {
 
     /// Finds the type of a record's key or value, and the payload that has this type. Returns
     /// `None` if the key or value is null, or is meant to be bytes.
+    ///
+    /// The steps:
+    ///
+    /// 1. Decide whose schema ids the record has: this cluster's, or those of a mirror's source.
+    /// 2. Find the bytes that name the schema.
+    /// 3. Parse that schema, unless it is remembered under those bytes.
+    /// 4. Choose the message within the schema, and build its type, unless that is remembered.
     pub(crate) fn find<'a>(
         &mut self,
         topic_partition: &TopicPartition,
@@ -119,7 +126,8 @@ impl Schemas {
             .last()
             .and_then(|header| header.value);
 
-        // The schema ids in mirrored records are those of the source cluster.
+        // The schema ids in mirrored records are those of the source cluster. If the mirror has
+        // stopped, `stops` has for each partition the offset at which the mirrored records end.
         let Registry { state, strategies, source, stops } = &self.registry;
         let is_mirrored = source.is_some()
             && stops.get(&topic_partition.partition).is_none_or(|end| record.offset < *end);
@@ -133,11 +141,13 @@ impl Schemas {
             strategy: strategies[side_index],
             origin,
         };
+        // There are four caches: for keys and for values, each for own and for mirrored records.
         let origin_index = if origin.is_some() { 1 } else { 0 };
         let side = &mut self.sides[side_index][origin_index];
 
-        // Find the bytes that name the schema: Connect's embedded schema, or a frame's id. They
-        // are empty for bare JSON.
+        // Find `name`, the bytes that name the schema: Connect's embedded schema, or a frame's id.
+        // They are empty for bare JSON. A plain table, the kind that release 0.3.0 has made, does
+        // not recognize JSON without a frame.
         let is_expected =
             header.is_some() || *side.are_expected.get_or_insert_with(|| subjects.are_expected());
         let is_last_value = self.kind == Kind::Last && !is_key;
@@ -169,6 +179,7 @@ impl Schemas {
         // Parse each schema only once, and remember a failure too.
         if !side.by_name.contains_key(name) {
             let parsed = parse(&subjects, name, frame.as_ref())?.map(Arc::new);
+            // `self.bytes` estimates the memory of all that is remembered.
             self.bytes += name.len()
                 + parsed.as_ref().map_or(SHAPE_BYTES, |parsed| parsed.schema.parsed_bytes());
             side.by_name.insert(name.to_vec(), Remembered { parsed, types: BTreeMap::new() });
@@ -189,6 +200,7 @@ impl Schemas {
                 .schema
                 .decoding(indexes, self.kind != Kind::Plain)
                 .map_err(|error| error.message)?;
+            // A table of last values stores the row within a Debezium event, not its envelope.
             let envelope = if is_last_value { Envelope::find(&decoding.shape) } else { None };
             let number = self.type_count;
             Ok(Arc::new(RecordType { parsed: parsed.clone(), decoding, envelope, number }))

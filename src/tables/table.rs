@@ -76,6 +76,7 @@ impl<'a, E: Entries> Table<'a, E> {
         // This also finishes a move to another catalog, if one has begun.
         let entry = catalog.settled_entry(name).await?;
         let metadata = catalog.load(name, &entry).await?;
+        // A plain table, the kind that release 0.3.0 has made, has its mark in another property.
         let is_plain = metadata.properties.contains_key(PLAIN_MARK);
         let mark: Mark = property(&metadata, if is_plain { PLAIN_MARK } else { MARK })?;
         check_history(&entry, &metadata, &mark)?;
@@ -98,6 +99,7 @@ impl<'a, E: Entries> Table<'a, E> {
         let name = name.to_owned();
         let folder = catalog.folder(&entry);
         let table = Self { catalog, name, entry, folder, metadata, mark, layout, spec };
+        // Fail if another engine has made a change that the writer's files would violate.
         match table.obstacle() {
             Some(why) => Err(why.into()),
             None => Ok(table),
@@ -223,7 +225,8 @@ fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> 
     let has_last_commit =
         match history.iter().find(|snapshot| snapshot.sequence_number <= mark.sequence) {
             Some(snapshot) => snapshot.sequence_number == mark.sequence,
-            // There was no commit yet, or its snapshot has expired.
+            // All ancestors are newer. That is fine if there was no commit yet, or if the commit's
+            // snapshot has expired, which shows in an oldest ancestor that has had a parent.
             None => {
                 mark.sequence == 0
                     || history.last().is_some_and(|oldest| oldest.parent_snapshot_id.is_some())

@@ -92,6 +92,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
     let mut failing_since = None;
 
     loop {
+        // Make the writer's report, its state for operators, visible to the rest of the broker.
         writer.publish(context);
         let began = Instant::now();
         let order = context.tables.orders.open().remove(&writer.name);
@@ -110,7 +111,8 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         writer.report.failure = lasting_failure;
         writer.publish(context);
 
-        // An erasure waits until the table has caught up, so that it finds all rows.
+        // An erasure waits until the table has caught up, so that it finds all rows. `has_more`
+        // says that the turn has left records unread.
         let has_caught_up = failing_since.is_none() && !writer.has_more;
         match (order, &writer.report.failure) {
             (Some(order), _) if !matches!(order.task, Task::Erase { .. }) || has_caught_up => {
@@ -119,6 +121,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
                 writer.last_seen = None;
                 continue;
             }
+            // An erasure fails if the table cannot catch up.
             (Some(order), Some(why)) => {
                 let why = format!("the table must first catch up, or have iceberg.mode=off: {why}");
                 context.tables.orders.end(&writer.name, &order, Some(Err(why)));
@@ -132,6 +135,8 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         let interval = Duration::from_millis(
             context.config.load().iceberg_commit_interval_ms().unsigned_abs().into(),
         );
+        // The next turn begins at once if records are left, and after a backoff if this one has
+        // failed. Otherwise it begins after the commit interval, or as soon as there is an order.
         if writer.has_more {
             continue;
         }
@@ -171,6 +176,7 @@ impl Writer {
     /// If some partitions cannot be read, the others are written before the turn fails.
     async fn turn(&mut self, shared: &Shared) -> Result<()> {
         self.has_more = false;
+        // Only a limited number of writers may be in their turns at a time.
         let _turn = shared.turns.acquire().await?;
         let context = shared.context();
         let image = context.image();
@@ -193,6 +199,8 @@ impl Writer {
         // A table of last values has one row for each key, and any other table one for each record.
         let has_last_values = tables::mode(&image, &topic.name) == Some(Mode::Last);
         let matches_mode = |mark: &Mark| has_last_values == (mark.kind == Kind::Last);
+        // `last_seen` is the mark as it was last read, by which an idle table is skipped without a
+        // request to the store. Forget it if the mode has changed, so that the check below is made.
         self.last_seen.take_if(|(mark, _)| !matches_mode(mark));
 
         let mut upkeep_outcome = Ok(());
@@ -227,6 +235,7 @@ impl Writer {
         }
 
         if !self.has_more && reader.failure.is_none() {
+            // The table has all records that the topic had when the turn began.
             self.report.current_at = began;
             self.current_at = Some(began);
         }
@@ -294,7 +303,8 @@ impl Writer {
             None => self.write_file(shared, table, reader, image, topic).await?,
         };
 
-        // The change stays pending if the commit fails. One without news is not worth a commit.
+        // The change stays pending if the commit fails. A change without news, such as one that
+        // only has new leaders, is not worth a commit.
         if change.mark.has_news(&table.mark) {
             self.pending = Some((change.clone(), table.layout.clone()));
             table.commit(&change, moment(shared.context())).await?;
@@ -322,6 +332,7 @@ impl Writer {
             Mode::Schema | Mode::Last => Some(load_registry(context, image, topic).await?),
             Mode::Bytes => None,
         };
+        // Only a limited number of writers may build a file at a time.
         let _buffer = shared.buffers.acquire().await?;
 
         let mut mark = table.mark.clone();
@@ -354,6 +365,8 @@ impl Writer {
                 if let Some(file) = &mut rows.file {
                     table.folder.upload(&mut upload, mark.sequence, file).await?;
                 }
+                // The file is full, or this partition's next record must wait for its schema. Then
+                // note since when, and go on with the other partitions.
                 match stop? {
                     Some(Stop::Full) => break 'file,
                     Some(Stop::Waits(why)) => {
@@ -406,8 +419,8 @@ impl Writer {
             mark.stale.get_or_insert_with(|| {
                 "it has missed records, or the topic has lost some".to_owned()
             });
-        // Compaction has removed records that were not read, and tombstones may have been among
-        // them.
+        // Compaction has removed records that were not read. Tombstones may have been among them,
+        // if the table has been behind for longer than tombstones are kept.
         } else if reader.has_gaps && context.clock.now() - current_at > tombstone_retention_ms {
             mark.stale.get_or_insert_with(|| {
                 "it was behind for longer than delete.retention.ms".to_owned()
@@ -451,7 +464,7 @@ async fn load_registry(context: &Context, image: &Image, topic: &TopicImage) -> 
         .ok_or("this broker cannot catch up with the schemas topic")?;
 
     // A mirror is a copy of another cluster's topic. Its records have the schema ids of that
-    // cluster.
+    // cluster. `progress` says whether those schemas are still being copied to this one.
     let source = mirrors::mirror_of(image, topic.id).map(|mirror| {
         let progress = match mirrors::link(image, &mirror.link) {
             _ if mirror.phase == Phase::Stopped => Progress::Stopped,

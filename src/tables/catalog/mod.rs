@@ -64,24 +64,28 @@ impl<E: Entries> Catalog<E> {
         Ok(Some(self.remote.as_deref().ok_or(why)?))
     }
 
-    /// Returns the entry of a table. If a move to the remote catalog has begun, it first finishes
-    /// the move, or takes it back and fails.
+    /// Returns the entry of a table. If a move from the cluster's own catalog to the remote one has
+    /// begun, it first finishes the move, or takes it back and fails.
     ///
-    /// A move begins by a change of the entry, so that the metadata file which the remote catalog
-    /// gets is the last one.
+    /// A move begins by marking the entry as external. That ends the commits in the own catalog, so
+    /// the metadata file which is then registered with the remote catalog is the last one.
     pub(crate) async fn settled_entry(&self, name: &str) -> Result<Entry> {
         let entry = self.entries.get(name).ok_or("it was dropped")?;
         // An external table has a metadata file in its entry only while it is moving.
         let file = entry.metadata.as_ref().filter(|file| !file.is_empty());
         let Some((remote, file)) = self.remote_of(&entry)?.zip(file) else { return Ok(entry) };
 
-        // What the catalog has afterwards decides, whatever it has answered to the registration.
+        // The registration may have worked although it has failed here, or in an earlier attempt.
+        // So ask the catalog: the table has arrived if it is in our folder, and is not older than
+        // the sequence number that this cluster has claimed.
         let registered = remote.register(name, file).await;
         let has_arrived = remote.load(name).await?.is_some_and(|metadata| {
             metadata.location == entry.folder
                 && Some(metadata.last_sequence_number) >= entry.claimed
         });
         if !has_arrived {
+            // Take the move back: the entry is the own catalog's again, and the hint file in the
+            // table's folder names the current metadata file.
             let back = Entry { is_external: false, claimed: None, ..entry.clone() };
             self.entries.swap(name, Some(&entry), &back).await?;
             own::announce(&self.folder(&entry), file).await?;
@@ -90,6 +94,8 @@ impl<E: Entries> Catalog<E> {
             }));
         }
 
+        // Finish the move: the hint file says that the table has moved, and the entry has an empty
+        // name instead of a metadata file.
         own::announce(&self.folder(&entry), own::MOVED).await?;
         let moved = Entry { metadata: Some(String::new()), ..entry.clone() };
         self.entries.swap(name, Some(&entry), &moved).await.map(|()| moved)

@@ -48,7 +48,8 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
         return Err("it has moved to another catalog, and this cluster does not know that".into());
     }
 
-    // The hint is a file's name without its ending. Make the file's URL of it.
+    // The hint is a file's name without its ending. Make the file's URL of it, with at most 100
+    // characters of the hint, which may appear in an error below.
     let hint =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
     let earlier = loaded
@@ -56,7 +57,8 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
         .flat_map(|metadata| &metadata.metadata_log)
         .map(|logged| &logged.metadata_file);
     let known_files = Vec::from_iter(earlier.chain([current]));
-    // The hint is from this cluster if it names a known file, or one older than all of them.
+    // The hint is from this cluster if it names the current file, one of the earlier files that the
+    // current one lists, or a file that is older than all of them.
     let is_ours = known_files.contains(&&hint) || version_in(&hint) < version_in(known_files[0]);
     if !is_ours {
         return Err(
@@ -64,7 +66,8 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
         );
     }
 
-    // The hint is old if its last writes have failed, or a slow one has arrived late.
+    // The hint is outdated if its last writes have failed, or if a slow write has arrived late.
+    // Write it again, provided that the table has a snapshot.
     if hint != *current && loaded.as_ref().is_ok_and(|metadata| metadata.current().is_some()) {
         announce(folder, current).await?;
     }

@@ -63,6 +63,8 @@ impl Remote {
             options.insert("ssl.truststore.location".to_owned(), truststore.to_owned());
             options.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
         }
+        // Both endpoints get secrets, so `for_logins` keeps them from going through a proxy that
+        // only `HTTP_PROXY` names.
         let endpoint = |key: &str, uri: &str| {
             let url = Url::parse(uri)
                 .ok_or(format!("{key} must be an http or https URL without a user"))?;
@@ -235,8 +237,8 @@ impl Remote {
             .chain([&token])
             .filter(|secret| !secret.is_empty());
         let why = secrets.fold(refusal(&response), |why, secret| why.replace(secret, "…"));
-        // 401 and 419 refuse the token. A remembered one may only have expired, so the next call
-        // asks for a new one.
+        // 401 and 419 refuse the token. If it is fresh, the credential is wrong, and calls pause. A
+        // remembered token may only have expired, so the next call asks for a new one.
         match response.status {
             401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
             401 | 419 => *self.token.lock().await = None,
@@ -259,6 +261,7 @@ impl Remote {
             return Ok((token.clone(), false));
         }
 
+        // Fails without a request during the pause after this credential was refused.
         self.dependency.admit(credential)?;
         let (id, secret) = secret.split_once(':').unwrap_or(("", &secret));
         let [id, secret, scope] = [id, secret, scope].map(escaped);

@@ -144,11 +144,13 @@ impl Reader<'_> {
     async fn table(&self, name: &str) -> Result<Vec<u8>, Answer> {
         let context = self.registry.context();
         let not_found = "There is no such table, or this user may not read its topic";
+        // The loop repeats only if the table gets a new metadata file during the read.
         loop {
             let entry = match tables::entry(&context.image(), name) {
                 Some(entry) if self.sees(&entry).await? => entry,
                 _ => return Err(error(404, "NoSuchTableException", not_found)),
             };
+            // The object storage in which the tables are.
             let lake = context
                 .tables
                 .lake

@@ -107,8 +107,8 @@ impl FileWriter {
             return Ok(());
         }
 
-        // The columns with the hashes of the keys are later read without the rest of the file, so
-        // each gets a checksum of its own in the footer.
+        // The columns under `_kafka.identity` have the hashes of the records' keys. They are later
+        // read without the rest of the file, so each gets a checksum of its own in the footer.
         for (index, leaf) in self.leaves.iter().enumerate() {
             let path = self.writer.schema_descr().column(index).path().string();
             if path.starts_with("_kafka.identity.") {

@@ -108,7 +108,8 @@ impl Layout {
             numbers[member].as_ref().is_some_and(|number| column_keys[column].contains(number))
         };
 
-        // First by the name, unless the keys contradict it, and then by the keys alone.
+        // First by the name, unless the column's keys show that it belongs to another member. Then
+        // by the keys alone.
         let mut columns = vec![None; members.len()];
         match_free_columns(&mut columns, fields, members, |member, column| {
             has_name(member, column) && (column_keys[column].is_empty() || has_key(member, column))
@@ -118,9 +119,10 @@ impl Layout {
         // The other rules are only for Protobuf.
         let Some(message) = protobuf_message(members) else { return columns };
 
-        // Release 0.3.0 has stored only numbers as keys. Match its columns by their names. If a
-        // field has got further columns for other types, such as `name_2`, match those also by the
-        // number.
+        // For Protobuf, a key is `MESSAGE NUMBER` or `MESSAGE.NAME`. Release 0.3.0 has stored only
+        // the first kind. Match such a column by its name, provided that it agrees with the member
+        // on whether it holds JSON text. If a field has got further columns for other types, such
+        // as `name_2`, match those also by the number.
         let number_prefix = format!("{message} ");
         let name_prefix = format!("{message}.");
         match_free_columns(&mut columns, fields, members, |member, column| {
@@ -140,7 +142,9 @@ impl Layout {
         });
 
         // Last, a renamed field is found by its number. That is safe only if the numbers are
-        // stable: the message is not Connect's, and no matched field has a new number.
+        // stable: the message is not Connect's, and no matched field has a new number. The column
+        // must not be one whose field was dropped in some version, or that another member claims
+        // by its name or keys.
         let is_renumbered = (0..members.len()).any(|member| {
             numbers[member].is_some()
                 && columns[member].is_some_and(|column| !has_number(member, column))
@@ -157,7 +161,8 @@ impl Layout {
     }
 
     /// Gives each of the `members` of a struct a column among `fields`, which it adds or widens if
-    /// necessary, at any depth. Notes in `sources` which member each column takes.
+    /// necessary, at any depth. Notes in `sources`, for each column's id, the position of its
+    /// member in the struct.
     fn give_columns(&mut self, fields: &mut Vec<Field>, members: &[Member], sources: &mut Sources) {
         let columns = self.assign(fields, members);
 

@@ -228,6 +228,8 @@ fn manifest_schema(spec: &Spec) -> Value {
         field(134, "content", "int"),
         field(100, "file_path", "string"),
         field(101, "file_format", "string"),
+        // `DAY` is the name and the id of the only field by which the writer partitions. `spec` has
+        // that field or none.
         field(
             102,
             "partition",

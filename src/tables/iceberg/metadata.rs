@@ -185,7 +185,8 @@ impl Metadata {
             Some(current) => json!({MAIN: {"snapshot-id": current.snapshot_id, "type": "branch"}}),
             None => json!({}),
         };
-        // Iceberg numbers partition fields from 1000 on, so a table without any has 999.
+        // Iceberg numbers partition fields from 1000 on, so a table without any has 999. `DAY.1` is
+        // 1000, the id of the only field by which the writer partitions.
         let is_unpartitioned = self.partition_specs.iter().all(|spec| spec.fields.is_empty());
         let last_partition_id = if is_unpartitioned { DAY.1 - 1 } else { DAY.1 };
 
@@ -231,7 +232,8 @@ impl Metadata {
             updates.push(json!({"action": "set-current-schema", "schema-id": -1}));
         }
 
-        // A catalog replaces the whole reference, so repeat its retention.
+        // A catalog replaces the main branch's whole reference, so repeat its other fields, which
+        // have its retention.
         let mut main = json!({"action": "set-snapshot-ref", "ref-name": MAIN, "type": "branch"});
         main["snapshot-id"] = snapshot.snapshot_id.into();
         for (name, value) in self.refs.get(MAIN).iter().flat_map(|reference| &reference.others) {
