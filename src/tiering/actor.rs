@@ -107,9 +107,11 @@ impl Uploader {
         self.report(now);
     }
 
-    /// Compares the node's replicas with their known roles. A replica with a new role is compared
-    /// with its remote segments at once. If a topic that this node led is deleted, its purge is
-    /// scheduled.
+    /// Updates the *roles* of the node's replicas: in which epoch each leads, if it does, whether
+    /// its topic is tiered, and whether its log was compared since it was opened.
+    ///
+    /// A replica with a new role is compared with its remote segments at once. If a topic that this
+    /// node led is deleted, its purge is scheduled.
     fn update_roles(&mut self, now: Millis) {
         let tiering = self.tiering.clone();
         let image = self.tiering.node.image.load_full();
@@ -128,7 +130,8 @@ impl Uploader {
                 continue;
             }
 
-            // A new leader epoch alone keeps the progress and the schedule.
+            // The progress and the scheduled work are dropped if the replica changes between leader
+            // and follower, or between tiered and not. A new leader epoch alone keeps them.
             let is_same_work = old.is_some_and(|old| {
                 old.leads.is_some() == role.leads.is_some() && old.is_tiered == role.is_tiered
             });
@@ -156,6 +159,7 @@ impl Uploader {
 
             self.forget(&id);
             if role.leads.is_some() && image.topics.by_id(id.topic_id).is_none() {
+                // For a partition in `deleted`, the run of expiry is the purge.
                 self.deleted.insert(id);
                 self.expiring.hurry(id, now);
             }
@@ -282,6 +286,7 @@ impl Uploader {
                 if replica.leads() {
                     self.expiring.want(id, now);
                 }
+                // `next` is the segment that is due for upload, which only a leader has.
                 if compared.next.is_some() {
                     self.copying.want(id, now);
                 } else {
@@ -292,12 +297,15 @@ impl Uploader {
                 }
                 self.interval_ms()
             }
+            // A follower that cannot be compared cannot delete its local segments. `report` makes
+            // that a problem of the node if it lasts.
             Err(why) if !replica.leads() => {
                 let why = format!("{}: {why}", replica.name);
                 self.stuck.insert(id, Failing::after(earlier_failures, why, now));
                 self.interval_ms()
             }
-            // On a leader, a failed comparison prevents the upload, and counts as its failure.
+            // On a leader, a failed comparison prevents the upload, and counts as a transient
+            // failure of that upload.
             Err(why) => self.copy_failed(replica, Failure::Passing(why), now),
         };
         self.comparing.end(id, Some(pause_ms), now);

@@ -29,6 +29,8 @@ impl Tiering {
     /// Returns `None` while the remote log metadata is not read, or the replica has no working
     /// tiered log. Fails for a follower whose records the remote segments have with other leader
     /// epochs.
+    ///
+    /// On a leader, the result also has the next segment that is due for upload.
     pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
         let is_purging = self.purging.lock().contains(&replica.id);
         let Some(remote) = self.tier().segments(&replica.id) else { return Ok(None) };
@@ -51,6 +53,8 @@ impl Tiering {
         // The offset up to which the log is uploaded.
         let Some(copied) = applied.map_err(|error| error.to_string())? else { return Ok(None) };
 
+        // A remote segment begins later than `copied`, so there is a hole. Leaders upload in order,
+        // and will never fill it.
         if !replica.leads() && remote.skips(copied..view.log_end_offset(), &view.epochs()) {
             return Err(format!(
                 "no remote segment has its records from offset {copied} on with the same leader epochs (make it the \
@@ -137,7 +141,8 @@ impl Tiering {
             lag: settings.config.copy_lag(),
         };
         let now = self.tier().clock.now();
-        // A segment that cannot be read counts as due, so that its upload reports the error.
+        // A segment that cannot be read gets the age −1. A negative age counts as due, so that the
+        // segment's upload reports the error.
         let age_ms = |index: usize| {
             segments[first + index]
                 .newest_or_modified()
@@ -153,6 +158,8 @@ impl Tiering {
             // While the same transaction holds it back, keep the time at which that began.
             let held = progress.held.filter(|(offset, _)| *offset == stable);
             progress.held = is_held.then(|| held.unwrap_or((stable, self.monotonic_now())));
+            // For the metrics and for the report of lagging uploads: the number and size of the
+            // segments that are not uploaded, and since when a due one has been waiting.
             progress.copy_lag =
                 (closed.len() as u64, closed.iter().map(|segment| segment.size).sum());
             progress.waiting.note(
@@ -177,8 +184,9 @@ fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Optio
     // Only a leader with records that are in remote segments alone decides where its log starts.
     let leads_remote_only = log.view().is_leader() && log_start < local_start;
 
-    // The epoch file of a remote segment may begin too late as well. Older segments would then seem to be of a diverged
-    // history, and be deleted.
+    // The log's epochs may begin after its start, even if they were restored from a remote
+    // segment's index, which may have the same lack. Older remote segments would then seem to be of
+    // a diverged history, and be deleted. So add their epochs from the remote log metadata.
     let earliest = log.view().epochs().earliest();
     if let Some(first) = earliest
         && leads_remote_only
@@ -191,9 +199,10 @@ fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Optio
 
     let epochs = log.view().epochs();
     if leads_remote_only {
-        // Advance the log start if a former leader has deleted remote segments, or a crash has lost
-        // it. Nobody has ordered that deletion, so followers keep what they still have beside their
-        // logs.
+        // The log start lies before the first remote segment of this log's history if a former
+        // leader has deleted remote segments, or if a crash has lost the start. Advance it to that
+        // segment. Nobody has ordered that deletion, so followers keep what they still have beside
+        // their logs.
         let first_remote =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
         let start = first_remote.map_or(local_start, |first| first.min(local_start));

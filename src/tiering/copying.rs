@@ -104,7 +104,8 @@ impl Tiering {
                 burst_seconds.saturating_mul(1_000),
             );
 
-            // As in Kafka a segment is never slowed down: the next one waits.
+            // As in Kafka, an upload is never slowed down. Its whole size is charged, which may put
+            // the quota into debt, and the next upload waits.
             let pause_ms = {
                 let mut bucket = self.pace.lock();
                 let pause_ms = bucket.wait_ms(quota, now);
@@ -123,6 +124,9 @@ impl Tiering {
     /// Uploads `segment`, which ends at the offset `end`, and records it as finished. Returns
     /// `false` if this node has lost the right to do so meanwhile; the objects are then deleted
     /// again.
+    ///
+    /// The steps: check the segment's batches, upload it, make sure that the log still has these
+    /// records, and mark the upload as finished in the remote log metadata.
     async fn copy(
         &self,
         replica: &Replica,
@@ -154,9 +158,11 @@ impl Tiering {
         copy.txn_index_empty =
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
 
+        // An empty set of segments, which only serves to name the partition and its objects.
         let partition_names = RemoteSegments::new(&replica.name.topic, replica.id);
         self.progress_table
             .change(&replica.id, |progress| progress.attempted_at = self.monotonic_now());
+        // The master key with which the objects of an encrypted segment are encrypted.
         let master = if original.is_encrypted {
             segment
                 .master_for_copy(&replica.settings().log)
@@ -166,9 +172,10 @@ impl Tiering {
         };
         let uploaded = self.upload(&partition_names, &mut copy, original, master).await;
 
-        // A former leader's log may have been truncated while its file was read. A mirror (a copy
-        // of another cluster's topic) may even have other records under the same epochs after a
-        // truncation, but that raises its leader epoch.
+        // A former leader's log may have been truncated while its file was read. So this node must
+        // still lead, and the upload's leader epochs must match the log's up to `end`. A mirror (a
+        // copy of another cluster's topic) may even have other records under the same epochs after
+        // a truncation, but that raises its leader epoch.
         let is_valid = replica.leads()
             && replica.is_tiered()
             && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
@@ -187,6 +194,7 @@ impl Tiering {
         self.mark(partition_names.partition(), [&copy], RemoteSegmentState::Finished)
             .await
             .map_err(Failure::Passing)?;
+        // Read the state back. The inner `None` means that the metadata no longer has the segment.
         let state = self
             .tier()
             .segments(&replica.id)
@@ -248,6 +256,8 @@ impl Tiering {
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
 
+        // The deadline doubles with each failure, so that an upload over a slow network succeeds in
+        // the end.
         let failures =
             self.progress_table.change(&names.partition().1, |progress| progress.failures());
         // A diskless topic's segment has references to batches in shared objects. Those are fetched
@@ -279,8 +289,8 @@ impl Tiering {
             .await
             .map_err(|_| Failure::Passing(format!("the upload timed out after {deadline:?}")))?;
 
-        // The custom metadata also names the master key, so that it is known which keys are still
-        // needed.
+        // The master key's name is added to the store's custom metadata, so that it is known which
+        // keys are still needed. The size limit applies to the store's own part.
         let metadata = copied?.custom_metadata;
         copy.set_custom_metadata(with_masters(metadata.as_ref(), &masters).as_deref());
         let len = metadata.map_or(0, |metadata| metadata.len());
@@ -309,7 +319,8 @@ impl Tiering {
             .filter(|later| later.base_offset() > base)
             .map(|later| settings.counted_size(later))
             .sum();
-        // A negative limit is never reached.
+        // Due if the segment is older than `retention.ms`, or if the later segments alone fill
+        // `retention.bytes`. A negative limit is never reached.
         let is_due = (0..age_ms).contains(&settings.retention_ms)
             || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
         if !settings.delete || !is_due || self.node.table.deletions().is_paused() {

@@ -79,6 +79,7 @@ impl Tiering {
             self.progress_table.change(&partition.1, |progress| progress.deleted(&deleted));
 
             let error = results.into_iter().find_map(Result::err);
+            // If the store is unavailable and has deleted nothing, further chunks would only wait.
             let is_unavailable =
                 deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
             failure = error.or(failure);
@@ -218,6 +219,7 @@ impl Tiering {
             format!("DescribeQuorum has failed ({})", crate::reading::code(response.error_code))
         })?;
 
+        // `provenance.offset` is the offset of the last record in this node's image.
         let is_caught_up = || self.node.image.load().provenance.offset + 1 >= end;
         if !poll_until(Duration::from_secs(5), is_caught_up).await {
             return Err("this node's metadata lags".to_owned());

@@ -60,6 +60,9 @@ struct Round {
 impl Tiering {
     /// Sweeps shared objects periodically. The first sweeps with a diskless replica come soon, so that the ledger
     /// learns of the references before any is deleted, and the store has a report of each broker run.
+    ///
+    /// A *regular* sweep runs once in `diskless.sweep.interval.ms`. From the first diskless replica
+    /// on there are *early* sweeps too, with pauses that double until they reach that interval.
     pub(super) async fn keep_sweeping(&self) {
         let mut last_round = Round::default();
         let mut failures = 0u32;
@@ -67,6 +70,7 @@ impl Tiering {
         let mut pause_ms = EARLY_MS[0];
         let mut swept_at = self.monotonic_now();
         let mut has_diskless_replica = false;
+        // For each broker, what identifies the report that was last read.
         let mut stamps = Stamps::new();
         // An error is ignored: the ledger is then created with this broker's first report.
         drop(self.begin_ledger().await);
@@ -125,7 +129,8 @@ impl Tiering {
     async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let diskless = &self.tier().diskless;
         let storage = &self.tier().storage;
-        // Reads the first unsettled upload before the logs, so they have all references to this run's earlier objects.
+        // Take the first unsettled upload before the report reads the logs. All earlier objects of
+        // this run are settled by then, so the logs have every reference that they will ever get.
         let unsettled = diskless.first_unsettled();
         let mut own_report = self.own_report().await;
         let folders = match self.shared_folders().await {
@@ -153,17 +158,21 @@ impl Tiering {
         let image = self.node.image.load_full();
         let diskless_replicas = diskless_replicas(&image);
         let mut reports = self.reports(&image, &diskless_replicas).await.map_err(text)?;
+        // `needs` are the objects that running brokers are known to refer to. A report counts here
+        // only if it has changed since it was last read, which proves that its writer is alive.
         let mut needs = needs_of_living(&reports, stamps);
         needs.join(&own_report.needs);
         reports.insert(self.node.node_id, own_report);
 
+        // An object that a log refers to belongs to this cluster, so add these to the ledger.
         let ledger = self.cover_referred(&needs, unsettled.run).await?;
         let describe_late_report = |(node, id, _): Assigned| {
             let topic = image.topics.name(id.topic_id).map_or("", |name| name);
             format!("broker {node} has no current report on {topic}-{}", id.partition)
         };
-        // The census needs a current report on every replica. Nothing is deleted unless it also
-        // confirms the census of the sweep before.
+        // The *census* combines all reports into the set of needed objects, and needs a current
+        // report on every replica. One census can miss a reference that is just being replicated.
+        // So nothing is deleted unless this one confirms the census of the sweep before.
         let census = Census::new(&diskless_replicas, &reports).map_err(describe_late_report)?;
         let is_confirmed = !before.unneeded.is_empty()
             && census.confirms(&before.census).map_err(describe_late_report)?;
@@ -180,6 +189,7 @@ impl Tiering {
             self.find_unneeded(folder, &ledger, unsettled, &mut round).await.map_err(text)?;
         }
 
+        // Objects that the ledger does not cover are reported to the operator, and never deleted.
         self.report_unknown(&round, before, &ledger);
         if is_confirmed && !self.node.table.deletions().is_paused() {
             let doomed: Vec<_> = round
@@ -190,6 +200,7 @@ impl Tiering {
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
             round.unneeded.retain(|object| !before.unneeded.contains(object));
         }
+        // If the ledger has grown long, remove the runs that have no objects left.
         self.shorten_ledger(&ledger, unsettled.run).await?;
         Ok(round)
     }
@@ -211,6 +222,8 @@ impl Tiering {
     /// Lists a folder, and adds its objects that no log needs to `round`: as unneeded if `ledger`
     /// covers them, and otherwise as unknown. `unsettled` is the first upload of this process that
     /// may still get a reference. It and all later ones are left alone.
+    ///
+    /// The folder comes with the id of its first object, which has the broker and the run of all.
     async fn find_unneeded(
         &self,
         (folder, first): &Folder,
@@ -224,6 +237,7 @@ impl Tiering {
             return Ok(());
         }
         // An operator may have declared that all objects of a run belong to this cluster.
+        // `is_guarded` is false only with a deliberate bug, which the simulator must find.
         let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
         let names = self.tier().storage.list_shared(folder).await?.objects;
         if names.is_empty() && !self.tier().diskless.object_path(unsettled).starts_with(folder) {

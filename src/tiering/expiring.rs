@@ -18,7 +18,8 @@ impl Tiering {
     }
 
     /// Applies remote retention once to a partition that this node leads: moves the log start, and
-    /// deletes the remote segments before it. Then sweeps up orphaned objects, and rewraps keys.
+    /// deletes the remote segments before it. Then sweeps up orphaned objects, and has the keys of
+    /// encrypted remote segments wrapped by the topic's present master key.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
         else {
@@ -27,6 +28,7 @@ impl Tiering {
         let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
 
         let begun = self.monotonic_now();
+        // The plan has the new log start, and the remote segments to delete (`doomed`).
         let mut plan = expiry::plan(&copies, &leader, self.confirmed_time());
         // While an operator has paused deletions, the plan serves only the metrics.
         if self.node.table.deletions().is_paused() {
@@ -36,7 +38,8 @@ impl Tiering {
         let planning_ms = self.monotonic_now() - begun;
 
         // An upload that another leader has left unfinished is deleted only if the store confirms
-        // that it is incomplete. `doomed` are the remote segments to delete.
+        // that it is incomplete. That needs no proof if its records have expired, or if this leader
+        // has given the upload up itself.
         for copy in std::mem::take(&mut plan.doomed) {
             let is_abandoned = copy.state == RemoteSegmentState::Started
                 && copy.end_offset >= plan.log_start
@@ -54,6 +57,7 @@ impl Tiering {
                 (copies.iter().len() as u64, stored.map(|copy| u64::from(copy.size)).sum());
             progress.delete_lag = crate::progress::count(&plan.doomed);
             progress.planning_ms = planning_ms;
+            // How much of `retention.bytes` and of `local.retention.bytes` is used.
             progress.percents = [
                 percent(plan.total_bytes, config.retention_bytes),
                 percent(view.size(), config.local_retention().1),
@@ -104,7 +108,8 @@ impl Tiering {
 
         let segments = view.segments();
         let only_local = segments.iter().filter(|segment| segment.base_offset() > highest);
-        // Skips local segments below the log start: they only wait for their removal.
+        // The first segment that counts for the local size. Those below the log start only wait for
+        // their removal.
         let first_base = segments
             .iter()
             .rfind(|segment| segment.base_offset() <= log_start)
@@ -120,6 +125,7 @@ impl Tiering {
             epoch,
             epochs: view.epochs(),
             log_start,
+            // The offset below which the committed records are uploaded.
             copied: copied.min(view.high_watermark()),
             only_local_bytes: only_local
                 .filter(|segment| segment.base_offset() >= first_base)
@@ -169,7 +175,8 @@ impl Tiering {
 
         let Some(copies) = self.tier().segments(&id) else { return };
         // Only objects that have not changed for two intervals count, so no upload is still at
-        // work.
+        // work. Of the segments that the metadata lacks, the `remains` are incomplete and may go.
+        // The others are kept: after a loss of the metadata they alone would have their records.
         let before = self.confirmed_time().saturating_sub(every_ms.saturating_mul(2));
         let (remains, unknown_segments) = expiry::orphans(listed, &copies, before, copied);
         if let Some(first) = unknown_segments.first() {

@@ -236,7 +236,8 @@ impl Tiering {
         });
 
         let replicas = self.node.table.all();
-        // Otherwise choose the best segment of all tiered replicas.
+        // If none is remembered, choose among the segments of all tiered replicas. `rank` prefers
+        // one under the configured prefix, and then the one that expires last.
         if copy.is_none() {
             let mut candidates = Vec::new();
             for replica in replicas.iter().filter(|replica| replica.is_tiered()) {

@@ -1,8 +1,8 @@
 //! Follows `__remote_log_metadata`, and keeps the catalogs of the node's [`Tier`](vltava_replicas::remote_log::Tier) up
 //! to date. Creates the topic if it is missing.
+//!
 //! A *catalog* is the in-memory state of one partition of that topic: the remote segments that its
 //! records describe.
-//!
 //!
 //! It reads the partitions that have the metadata of this broker's replicas, and those that this broker leads: their
 //! leader cleans up after deleted topics. There is one request at a time to each broker. It never gives up, and a node
@@ -118,7 +118,8 @@ impl MetadataReader {
 
     /// Asks this broker to create `__remote_log_metadata`. Every broker tries, and the first one succeeds.
     fn create(&mut self, image: &Image, now: Millis, ctx: &mut Context<Self>) {
-        // Until this broker is unfenced it does not try, and the wait does not count as a stall.
+        // Until this broker is unfenced it does not try. A stall is measured from `usable_at`, so
+        // this wait does not count as one.
         if !image.cluster.is_alive(self.tiering.node.node_id) {
             self.usable_at = now;
             return;
@@ -167,6 +168,8 @@ impl MetadataReader {
             tiering.tier().change_catalogs(BTreeMap::clear);
         }
 
+        // The needed partitions are computed again only if topics or settings have changed since
+        // the image from which they were last computed.
         let is_up_to_date = self.wanted_from.as_ref().is_some_and(|earlier| {
             earlier.topics.is_same(&image.topics) && earlier.configs.is_same(&image.configs)
         });
@@ -216,6 +219,8 @@ impl MetadataReader {
                     number,
                     leader_epoch: partition.leader_epoch,
                     offset: catalog.next_offset,
+                    // A catalog is not used before it is read up to the leader's end offset. Ask
+                    // for that offset until the leader has reported it.
                     needs_end: catalog.needed_offset.is_none(),
                 });
             by_leader.entry(leader).or_default().extend(request);
@@ -367,6 +372,8 @@ impl MetadataReader {
         let total = self.followed.len();
         self.watch.detail(format!("{ready} of {total} partitions are read to their end"));
 
+        // The earliest of the times at which each partition was last read, and at which the topic
+        // was last usable at all.
         let oldest = self
             .followed
             .values()

@@ -132,6 +132,7 @@ pub(super) fn decode(bytes: &[u8]) -> Decoded {
             ControlFlow::Continue(())
         },
     );
+    // The error is the unknown version from above, or that of a batch which cannot be read.
     Decoded { records, next_offset, error: stopped.unwrap_or_else(|error| Some(error.to_string())) }
 }
 

@@ -41,6 +41,8 @@ impl Tiering {
     /// Unencrypted segments stay so, and those whose key is destroyed stay as they are.
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
+        // Nothing is done if the topic's encryption setting is lost. `master` is itself an
+        // `Option`, which is `None` if encryption is off.
         let (Some(master), Some(copies)) =
             (wanted_master(replica), self.tier().segments(&replica.id))
         else {

@@ -51,11 +51,14 @@ impl Tiering {
     ) -> Result<(), String> {
         let stored_report =
             self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
+        // `is_guarded` is false only with a deliberate bug, which the simulator must find.
         let stored_stamp = match stored_report {
             Some(stored) if is_guarded() => Some(stored.stamp),
             _ => None,
         };
 
+        // The newest needed object of each other run. The ledger then covers that run's earlier
+        // objects too.
         let referred: Vec<_> =
             report.needs.newest().filter(|object| object.run != unsettled.run).collect();
         // The ledger must not get ahead of the logs on the disk, so it grows only if they are
@@ -69,6 +72,8 @@ impl Tiering {
                     ledger.cover_referred(object);
                 }
             }
+            // Fails with the run of the stored report if these disks have not written it, unless an
+            // operator has adopted that run.
             ledger.next_report(unsettled.node, unsettled.run, stored_stamp, &adopted)
         });
         let stamp = stamp.await?.map_err(|run| {
@@ -183,7 +188,8 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), ObjectSet
     // A deliberate bug, which the simulator must find: the last segment is overlooked.
     let skipped = usize::from(faults::is_planted("needed-object-swept"));
     let reading = spawn_blocking(move || -> Result<ObjectSet, Error> {
-        // The objects of deleted segments may go after this report, so those segments must never come back.
+        // The objects of deleted segments may go after this report, so a power loss must not bring
+        // those segments back. Sync the log's directory first.
         if let Some(first) = segments.first() {
             first.sync_directory()?;
         }

@@ -39,6 +39,7 @@ pub(super) fn write(
     bytes.extend(catalog.next_offset.to_be_bytes());
     for copies in catalog.iter() {
         for copy in copies.iter() {
+            // The record names no broker, and is encoded in its version 0.
             let broker_id = NONE;
             let version = 0;
             let record = RemoteLogRecord::RemoteLogSegmentMetadata(

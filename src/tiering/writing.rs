@@ -66,6 +66,7 @@ impl Tiering {
         let number = self.tier().metadata_partition(&id);
         let mut batch = BatchBuilder::new();
         for record in records {
+            // The record in its version 0 is the value, and there is no key.
             let value = record.encode(0).map_err(|error| error.to_string())?;
             batch.append(self.tier().clock.now(), None, Some(&value));
         }

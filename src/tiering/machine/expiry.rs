@@ -93,6 +93,10 @@ fn is_too_old(copy: &RemoteSegment, leader: &Leader, now: Millis) -> bool {
 
 /// Whether `copy`, one of the partition's remote segments `copies`, is to be deleted once the log
 /// starts at `log_start`.
+///
+/// A segment of a later leader always stays. Any other goes if it ends before `log_start`. For the
+/// rest it depends on their state: an unfinished upload goes once nothing can need it, and a
+/// finished segment only if it is of a diverged history.
 fn is_doomed(
     copy: &RemoteSegment,
     copies: &RemoteSegments,
@@ -114,11 +118,14 @@ fn is_doomed(
 
     match copy.state {
         RemoteSegmentState::Deleting | RemoteSegmentState::Gone => true,
-        // The upload may finish before this leader's deletion record arrives, so delete it only if nothing can need it.
+        // The upload may finish before this leader's deletion record arrives, so delete it only if
+        // nothing can need it: this leader has given it up, or it is old and other remote segments
+        // have all its records.
         RemoteSegmentState::Started => {
             let is_old = now.saturating_sub(copy.changed_at) > UNFINISHED_MS;
-            // `copied` proves nothing below the local log start: the metadata topic may have lost the record that
-            // finished this upload.
+            // Look for those segments, instead of trusting `leader.copied`. Below the local log
+            // start that proves nothing: the metadata topic may have lost the record that finished
+            // this very upload.
             let offsets = copy.start_offset.max(log_start)..leader.copied;
             leader.given_up.contains(&copy.id)
                 || (is_old && copies.copied_until(offsets, &leader.epochs) > copy.end_offset)
