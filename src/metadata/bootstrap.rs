@@ -49,8 +49,9 @@ pub fn feature_records(levels: &BTreeMap<String, i16>) -> Vec<MetadataRecord> {
 /// Returns the first records of the cluster whose metadata log is in the log directory `dir`.
 ///
 /// They come from the snapshot that the directory was formatted with, or else from
-/// `bootstrap.checkpoint`. Without either, they are those of a cluster at the latest version with
-/// the default levels. A damaged file is no error if the metadata log has begun without it.
+/// `bootstrap.checkpoint`. Without either, they set the latest metadata version and the default
+/// levels of the other features. A damaged file is no error if the metadata log has already begun,
+/// because the records are then not needed.
 pub fn read(files: &dyn Files, dir: &Path) -> Result<Vec<MetadataRecord>, Error> {
     let log_dir = dir.join(format!("{METADATA_TOPIC}-0"));
     let snapshot = log_dir.join(SnapshotId::BOOTSTRAP.file_name());

@@ -311,10 +311,12 @@ impl Delta {
                 leader_recovery_state: recovery_state(record.leader_recovery_state)?,
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
-                // The record tells nothing of earlier elections, so any of them may have lost
-                // records.
+                // The epoch of the last election that may have lost committed records. The record
+                // tells nothing of earlier elections, so assume that the last one has.
                 clean_since: CleanSince(record.leader_epoch),
-                // Vltava's own state travels in tagged fields, which Kafka ignores.
+                // The last records that a leader has committed although other epochs lay between
+                // theirs and its own. This is Vltava's own state, so it travels in tagged fields,
+                // which Kafka ignores.
                 inherited: Inherited::from_tags(&record.unknown_tags),
             },
         );
@@ -481,7 +483,8 @@ pub fn merge(
     partition: &mut PartitionRegistration,
     record: &PartitionChangeRecord,
 ) -> Result<(), Error> {
-    // Remember the epoch of the last election that may have lost committed records.
+    // Remember the epoch of the last election that may have lost committed records. That is the
+    // epoch which this record begins below.
     if may_lose_records(partition, record) {
         partition.clean_since = CleanSince(partition.leader_epoch.wrapping_add(1));
     }
@@ -517,6 +520,8 @@ pub fn merge(
     if record.leader_recovery_state != -1 {
         partition.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
     }
+    // `inherited` is Vltava's own state, in tagged fields that Kafka ignores. A record without them
+    // leaves it as it is.
     partition.inherited = Inherited::from_tags(&record.unknown_tags).or(partition.inherited);
     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
     Ok(())

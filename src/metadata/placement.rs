@@ -152,6 +152,9 @@ impl Racks {
 
     /// Chooses the `factor` replicas of the next partition, the leader first. The caller has
     /// checked that there are enough brokers, and that one is unfenced.
+    ///
+    /// Each partition is placed in a *round* of its own, in which `next` returns each broker at
+    /// most once. `self.offset` is the index of the rack with which the round begins.
     fn place(&mut self, factor: usize, random: &mut Random) -> Vec<NodeId> {
         // Shuffle each time that every unfenced broker has led once.
         if self.since_shuffle == self.unfenced && self.unfenced > 1 {

@@ -271,6 +271,7 @@ fn broker_record(broker: &BrokerRegistration, version: MetadataVersion) -> Metad
     let with_cordoned = version.is_cordoned_log_dirs_supported();
     MetadataRecord::RegisterBroker(RegisterBrokerRecord {
         broker_id: broker.id,
+        // The record has this field only from its version 2 on.
         is_migrating_zk_broker: broker.is_migrating_zk_broker
             && version.register_broker_record_version() >= 2,
         incarnation_id: broker.incarnation_id,

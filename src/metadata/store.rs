@@ -67,9 +67,11 @@ impl SnapshotBackup {
     /// Replaces the backup by `snapshot`, which is the snapshot of `image`. A database that cannot be used, or that has
     /// grown too much, is rebuilt.
     pub fn save(&self, image: &Image, snapshot: &[u8]) -> Result<(), Error> {
+        // The snapshot in its stored form: the ACLs one by one, and the rest.
         let parts = Parts::split(image, snapshot)?;
         let mut db = self.db.lock();
-        // A closed database with leftover blobs is not even opened.
+        // Try to update the database in place. But if it is closed and has files in `blobs`, which
+        // earlier releases have left behind, do not even open it: only a rebuild removes those.
         if db.is_some() || !self.has_blobs() {
             let saved = self.with_database(&mut db, |db| {
                 parts.save(db)?;
@@ -277,7 +279,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Reads the parts from the database; none if one is missing, or the crc does not match.
+    /// Reads the stored snapshot from the database, in its two parts: the ACLs, and the rest.
+    /// Returns `None` if anything is missing, or if the crc does not match.
     fn load(db: &sled::Db) -> Result<Option<Self>, sled::Error> {
         let tree = db.open_tree("image")?;
         let Some(entry) = tree.get("id")? else { return Ok(None) };
@@ -292,7 +295,8 @@ impl Parts {
         let mut acls = Vec::new();
         let acl_tree = db.open_tree("acls")?;
         for acl in &acl_tree {
-            // In the other format the pieces have everything, and any ACLs here are leftovers.
+            // Only format 2 stores the ACLs apart. In format 1 the pieces have everything, and any
+            // ACLs here are leftovers.
             if format != WITHOUT_ACLS {
                 break;
             }

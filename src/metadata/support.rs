@@ -362,6 +362,9 @@ impl Ability {
 
     /// Names something in the cluster that needs this ability, such as `topic 'orders'`. `None` if
     /// the ability is not in use, or is used automatically.
+    ///
+    /// The ability's `usage` says by which sign its use is recognized. For topics and groups that
+    /// is a test of their settings, `needs`.
     pub fn user(&self, image: &Image, config: &Config) -> Option<String> {
         match self.usage {
             Usage::Topic(needs) => {
@@ -379,6 +382,7 @@ impl Ability {
 
             // A mirror copies topics from another cluster, over a link.
             Usage::Mirror => Some(format!("topic '{}'", mirrors::any_mirrored(image)?)),
+            // A link counts if it renames topics, gives them settings, or is opened by its source.
             Usage::Link => {
                 let link = mirrors::links(image).into_iter().find(Link::needs_platforms_feature)?;
                 Some(format!("the cluster mirror '{}'", link.name))
@@ -395,7 +399,7 @@ impl Ability {
                 Some(format!("the switch of the cluster mirror '{}'", switch.link))
             }
 
-            // Here a group is one of users, not of consumers.
+            // An ACL that denies something to a group of users (not of consumers), or to a role.
             Usage::GroupDenial if config.authorizer_groups_enable() => {
                 let denial = image.acls.by_id().values().find(|acl| acl.is_group_denial())?;
                 Some(format!("the ACLs of {}", denial.principal.escape_debug()))
