@@ -25,15 +25,17 @@ impl Comparer {
     /// Answers with the offsets and the size of this broker's replica.
     pub(super) async fn extent(&self, replica: &Replica) -> Result<Answer, Error> {
         let view = replica.device().unless_stuck(replica.view()).await??;
+        // A new leader's high watermark may still be below what the last leader had committed.
         if replica.leads() && !replica.knows_committed() {
             return Ok(Answer::Unknown("it has only just begun to lead".into()));
         }
 
         let removals = view.removals();
-        // The "explained" start is the offset up to which records were deleted on purpose. A log
-        // that starts later has lost records. If the topic is only compacted, nothing but a command
-        // can move the start. This stricter rule also finds records that were already lost when
-        // Kafka or an earlier release opened the log.
+        // A log that starts later than any deletion explains has lost records. `explained_start`
+        // counts every deletion that the log knows of, including retention. A topic that is only
+        // compacted has no retention, so there `ordered_start` applies, which counts only deletions
+        // by a command. This stricter rule also finds records that were already lost when Kafka or
+        // an earlier release opened the log.
         let explained = if replica.settings().log.only_compacts() {
             removals.ordered_start
         } else {
@@ -75,14 +77,16 @@ impl Comparer {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // Ask in the actor, which moves the high watermark and the last stable offset one after
-        // the other.
+        // A last stable offset below that of the scope means that a transaction is open here which
+        // has ended on another replica. The partition's actor moves the high watermark first and
+        // the last stable offset after it, so read inside the actor, never between these two steps.
         let stable =
             device.unless_stuck(replica.with_log(|log| log.view().last_stable_offset())).await??;
         if stable < scope.stable {
             return Ok(Answer::OpenTransaction(stable));
         }
 
+        // The offset up to which the cleaner has compacted this replica.
         let cleaned = self.logs.cleaned(replica.log_dir(), &replica.name).unwrap_or(0);
         let mut digest = device.run(move || Digest::begin(view, scope, cleaned)).await??;
         let mut answer = Answer::Pending;
@@ -92,6 +96,7 @@ impl Comparer {
             let stepped;
             (stepped, digest) = device.run(move || (digest.step(), digest)).await?;
             answer = stepped?;
+            // In the background, rest for a multiple of the time that the step took.
             if !scope.is_urgent {
                 sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX)).await;
             }

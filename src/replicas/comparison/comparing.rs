@@ -152,7 +152,8 @@ impl<'a> Comparison<'a> {
 
     /// Compares the replicas step by step, and records or clears the partition's finding.
     ///
-    /// Returns `None` if the first difference showed only after the partition had changed. The
+    /// A step that fails is tried again, up to `ATTEMPTS` times in a row. Returns `None` if the
+    /// first difference showed only after the partition's leader or in-sync set had changed. The
     /// comparison must then be repeated.
     async fn run(mut self) -> Option<Answer> {
         let id = self.replica.id;
@@ -162,13 +163,14 @@ impl<'a> Comparison<'a> {
             let found_before = self.found.clone();
             let stepped = self.step().await;
 
-            // The rest may take hours, or be given up, so a new difference is stored at once.
+            // The remaining steps may take hours, or be given up, so a new difference is stored at
+            // once.
             if let Some(difference) = self.found.clone()
                 && self.found != found_before
             {
-                // A change of the partition may explain the difference, which then does not count.
-                // Damage does count: it causes such a change, as its replica leaves the in-sync
-                // set.
+                // A change of the partition may explain the new difference, so only an earlier one
+                // is reported then. A damaged batch counts even so: damage causes such a change,
+                // because the damaged replica leaves the in-sync set.
                 if self.has_changed() && difference.kind != Kind::Damage {
                     return found_before.map(Answer::Different);
                 }
@@ -204,6 +206,8 @@ impl<'a> Comparison<'a> {
     /// Compares the next range of offsets, or the next share of keys. Returns `true` if nothing is
     /// left to compare. A difference goes into `self.found` only after a second look confirms it.
     async fn step(&mut self) -> Result<bool, String> {
+        // An extent is the offsets and the size of one replica. Check first whether a replica has
+        // lost records at the start of its log, which digests of the common offsets cannot show.
         let extents = self.extents().await?;
         if let Some(missing) = machine::missing_start(&self.nodes, &extents) {
             // Look again after a pause, since a follower adopts its leader's start only with its
@@ -217,6 +221,8 @@ impl<'a> Comparison<'a> {
             return Ok(true);
         }
 
+        // Choose the scope of this step among the offsets that all replicas have: the next range,
+        // or, in a comparison by key, all of these offsets but only one share of the keys.
         let common = machine::common(&extents, self.is_compacted, self.is_urgent);
         // The end is fixed at the first step: new records may come faster than they are compared.
         let end = *self.end.get_or_insert(common.to);
@@ -226,9 +232,11 @@ impl<'a> Comparison<'a> {
         scope.keys = scope.keys.map(|keys| Keys { shares, share, ..keys });
 
         match self.judge(scope, common.from).await? {
+            // The digests differ. Narrow the difference down to exact offsets, and then go on.
             Outcome::Unequal(rough) => self.locate_difference(scope, common.from, rough).await?,
             Outcome::Faulty(found) => {
-                // Ask again: a fault counts only if it is seen twice.
+                // A replica has a damaged batch or lacks a transaction marker. Ask again: such a
+                // fault counts only if it is seen twice.
                 if self.judge(scope, common.from).await? != Outcome::Faulty(found.clone()) {
                     return Err(CHANGED.into());
                 }

@@ -87,10 +87,10 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
                 nodes_by_digest.entry(sums).or_default().push(*node)
             }
             Answer::Damaged(offset) => return blame(answers, answer, Kind::Damage, *offset),
-            // A transaction is open on this replica that has ended on another: a marker is missing.
-            // A replica whose log starts after the first records of a transaction does not know
-            // that the transaction is open. So only one that began in the common offsets shows a
-            // fault.
+            // A transaction is open on this replica but not on another, so this one may lack the
+            // marker. There is a harmless explanation too: the other log may start after the
+            // transaction's first records, and not know of it. That is ruled out if the transaction
+            // began after `start`, or if no log has deleted anything.
             Answer::OpenTransaction(offset) if *offset > start || start == 0 => {
                 return blame(answers, answer, Kind::Marker, *offset);
             }
@@ -115,6 +115,7 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
     // Each group is the brokers that agree with each other. The minority comes first.
     let mut groups = Vec::from_iter(nodes_by_digest.into_values());
     groups.sort_by_key(|group| (group.len(), group.first().copied()));
+    // The last offset of the last part that differs.
     let last = part_start(scope, last + 1).min(scope.to) - 1;
     Outcome::Unequal(Difference {
         kind: Kind::Records,

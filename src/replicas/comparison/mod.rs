@@ -114,6 +114,7 @@ impl Comparer {
     /// running. Returns `None` if there are too many jobs.
     fn job_for(self: &Arc<Self>, question: Question) -> Option<watch::Receiver<Answer>> {
         let mut jobs = self.jobs.lock();
+        // Whoever waits for an answer repeats the question. Drop the jobs that nobody asks for.
         jobs.retain(|_, job| job.asked_at.elapsed() < FORGOTTEN_AFTER);
         if let Some(job) = jobs.get_mut(&question) {
             job.asked_at = Instant::now();

@@ -39,14 +39,17 @@ impl Comparer {
 
             for id in self.partitions_for_round() {
                 sleep(PAUSE).await;
+                // There is no interval if the rounds have been switched off meanwhile.
                 if let Some(replica) = self.table.get(&id)
                     && self.interval().is_some()
                 {
                     tokio::select! {
                         biased;
+                        // `compare` stores a difference itself. `false` means "not urgent".
                         answer = self.compare(&replica, false) => if let Answer::Unknown(why) = answer {
                             tracing::warn!(partition = %replica.name, why, "the replicas could not be compared in this round");
                         },
+                        // Cancelled if the rounds are switched off, or the replica leaves this broker.
                         () = self.until_unwanted(id) => {}
                     }
                 }

@@ -291,14 +291,17 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Has the state machine decide a request, and carries the decision out. The reply is sent
-    /// later, under a ticket that the machine names in this or in a later decision.
+    /// Passes a request to the state machine, and carries out the machine's decision. The request
+    /// gets a ticket, under which its reply channel waits. The machine answers by naming that
+    /// ticket, in this decision or in a later one.
     fn decide(&mut self, ask: Ask<M>, ctx: &mut Context<Self>) {
-        // Catch up with the metadata first: the sender may act on a deletion whose `ImageChanged`
-        // is still in the mailbox.
+        // Catch up with the metadata first. The client may already know of a change, such as a
+        // deletion, for which this shard's `ImageChanged` message is still in the mailbox.
         if self.spec.image.load().provenance.offset != self.image_offset {
             self.apply_image(&self.spec.image.load_full(), ctx);
         }
+        // With fewer replicas in sync than `min.insync.replicas`, the append would fail, and with it
+        // the whole shard. So refuse the request before the machine has changed its state.
         if M::writes(&ask.request) && !self.spec.replica.has_enough_in_sync() {
             return Work::Ask(ask).refuse(ErrorCode::CoordinatorNotAvailable);
         }
@@ -336,16 +339,19 @@ impl<M: Machine> Shard<M> {
             self.spec.replica.name
         );
 
-        // Convert timers from wall-clock time to monotonic time: the wall clock may have jumped since, or may yet.
+        // The machine's deadlines are wall-clock times, and the wall clock may jump. So the timers
+        // run on the monotonic clock, which the wall clock was ahead of by `ahead_ms` at `now`.
         let ahead_ms = now - self.spec.clock.monotonic();
         for (timer, deadline) in timers {
             self.timers.set(timer, deadline.map(|deadline| deadline.saturating_sub(ahead_ms)));
         }
         if let Some(offset) = redundant_before {
-            // Later records supersede those before `offset`. Delete them once these are committed.
+            // Records that were appended earlier supersede all those before `offset`. Delete the
+            // superseded records once everything that is written so far is committed.
             self.hold(Deferred::Prune(offset));
         }
 
+        // The partition may refuse transactional records, so they take a path of their own.
         if let Some(transaction) = transaction
             && !records.is_empty()
         {
@@ -482,8 +488,11 @@ impl<M: Machine> Shard<M> {
         self.fire_due(ctx);
     }
 
-    /// Fires the timers that are due, unless a transactional append is under way: nothing may be written after it
-    /// before its offset is known. Runs again after the append, because under load the runtime's timer may fire late.
+    /// Fires the state machine's timers that are due, and carries out its decisions.
+    ///
+    /// No timer fires while a transactional append is under way, because nothing else may be written
+    /// until the offset of that append is known. This function is called again right after such an
+    /// append, since under load the runtime's own timer may fire late.
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.now();
         let due = self.spec.clock.monotonic();
@@ -492,8 +501,9 @@ impl<M: Machine> Shard<M> {
         {
             let ShardPhase::Ready(machine) = &mut self.phase else { return };
 
-            // A timer that expires state goes by the time that the other nodes confirm, and is put
-            // off while deletions are paused.
+            // This node's clock may be ahead, and must not make state expire early. So a timer that
+            // expires state gets the time that the other nodes' clocks confirm. There is no such
+            // time while deletions are paused on this broker, and the timer is put off then.
             let time = if M::expires(&timer) {
                 self.spec.deletions.expiry_time(&self.spec.clock)
             } else {

@@ -62,6 +62,7 @@ impl<M: Machine> Shard<M> {
             let image = spec.image.load_full();
             let mut machine = (spec.machine)(&image);
             let replayed = replay(&spec, &mut machine).await;
+            // Clients retry at once. Without a pause, a damaged partition would be reread constantly.
             if matches!(replayed, Err(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)) {
                 tokio::time::sleep(DAMAGE_PAUSE).await;
             }
@@ -154,7 +155,8 @@ impl<M: Machine> Shard<M> {
 /// `NOT_COORDINATOR` once the leadership has moved; those of the log.
 async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offset, ErrorCode> {
     let replica = &spec.replica;
-    // Appends of the shard's previous incarnation may still wait for the partition's actor, which writes them first.
+    // Appends of the shard's predecessor may still be queued. The partition's actor writes them
+    // before it runs this closure, so `end` includes them.
     let (mut next, end) =
         replica.with_log(|log| (log.log_start_offset(), log.log_end_offset())).await?;
     while next < end {

@@ -104,7 +104,7 @@ impl<M: Machine> ShardManager<M> {
     }
 
     /// Starts and stops shards until they match the partitions that this node leads in `image`, and
-    /// publishes the result to the registry.
+    /// publishes their handles, through which requests find the shards.
     fn follow(&mut self, image: &Arc<Image>, ctx: &mut Context<Self>) {
         let topic = image.topics.by_name(self.spec.topic);
         #[cfg(debug_assertions)]
@@ -115,6 +115,8 @@ impl<M: Machine> ShardManager<M> {
 
         // Every running shard must stop, unless the loop finds that it is still the right one.
         let mut to_stop: Vec<PartitionId> = self.led.keys().copied().collect();
+        // Metadata from before this process has registered may be stale, and name this node as the
+        // leader of partitions that another node has led since. No shard runs until then.
         let led = match topic {
             Some(topic) if self.is_registered(image) => self.led_replicas(topic),
             _ => Vec::new(),
@@ -137,6 +139,7 @@ impl<M: Machine> ShardManager<M> {
         let handles = self.led.iter().map(|(partition, led)| (*partition, led.shard.clone()));
         let partitions = topic.map_or(0, |topic| topic.partitions.len());
         self.spec.shards.lead(partitions, handles.collect());
+        // Tell the running shards of the new metadata.
         self.spec.shards.image_changed();
     }
 

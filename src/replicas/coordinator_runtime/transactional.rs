@@ -176,8 +176,10 @@ impl<M: Machine> Shard<M> {
     /// Sends an append that the partition may refuse. The shard does nothing else until the records
     /// are in the log or refused.
     ///
-    /// `on_outcome` gets their first offset or the error, and returns the replies. These are held
-    /// back until the records are committed, or sent at once after a refusal.
+    /// `answer` is the append's own reply channel, which completes on a refusal or at the commit.
+    /// `on_outcome` gets the records' first offset or the error, and returns the replies to the
+    /// clients. These are held back until the records are committed, or sent at once after a
+    /// refusal.
     fn send_alone(
         &mut self,
         append: Append,
@@ -185,6 +187,7 @@ impl<M: Machine> Shard<M> {
         ctx: &mut Context<Self>,
         on_outcome: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Deferred<M> + 'static,
     ) {
+        // A second channel reports the write itself, so that the shard need not wait for the commit.
         let (written, written_receiver) = oneshot::channel();
         if self.send(Append { written: Some(written), ..append }).is_err() {
             return self.fail(ctx, "the partition does not accept appends");
@@ -214,6 +217,7 @@ impl<M: Machine> Shard<M> {
                 failed => return shard.append_failed(&failed, ctx),
             }
 
+            // Catch up with the timers and requests that were held back.
             shard.fire_due(ctx);
             shard.process_backlog(ctx);
         }));

@@ -127,7 +127,8 @@ impl Collected {
 }
 
 impl Diskless {
-    /// Puts a batch with this header into the open object. Its log gets the reference after the upload.
+    /// Puts a batch with this header into the open object. The partition's log gets the reference
+    /// after the upload.
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the
@@ -137,15 +138,18 @@ impl Diskless {
         header: BatchHeader,
         mut batch: Box<dyn PendingBatch>,
     ) -> Result<(), ErrorCode> {
+        // The store is configured to hold only encrypted records, and these objects are never
+        // encrypted.
         if self.storage.is_encrypted() {
             return Err(ErrorCode::PolicyViolation);
         }
 
+        // The "cost" is the memory that a batch takes in the buffer until it is handed over.
         let cost = batch.records().len() + BATCH_COST;
         let mut state = self.collected.lock();
-        // An empty buffer takes any batch, or one that is larger than the buffer could never pass.
+        // An empty buffer takes any batch. Otherwise a batch larger than the buffer would never pass.
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
-            // The producer's later batches must not overtake this one.
+            // Remember the refusal, so that the producer's later batches do not overtake this one.
             state.gaps.lose(batch.partition(), &header, Instant::now());
             count(&self.counts.refused, 1);
             return Err(ErrorCode::RequestTimedOut);
@@ -155,8 +159,8 @@ impl Diskless {
         state.open.cost += cost;
         state.open.batches.push(Waiting { header, batch });
 
-        // Upload the object once it is full. Its first batch starts the timer that closes it
-        // earlier.
+        // Upload the object once it is full. So that a partly filled object does not wait for ever,
+        // its first batch starts a timer (`linger`), which closes and uploads it.
         if state.open.cost >= self.limits.object_bytes {
             let (number, contents) = state.close();
             drop(state);
@@ -224,6 +228,7 @@ impl Diskless {
         let mut state = self.collected.lock();
         let noted_failure = failure.clone().map(|why| (Instant::now(), why));
         let was_failing = std::mem::replace(&mut state.failure, noted_failure).is_some();
+        // Hands the batches to their partitions, as soon as all earlier uploads have ended too.
         state.end(number, contents, is_stored);
         drop(state);
 

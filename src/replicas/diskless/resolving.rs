@@ -85,8 +85,12 @@ impl Diskless {
         self.downloaded.subscribe()
     }
 
-    /// Resolves the leading `stored` batches whose objects are cached, up to `max_bytes` (with `min_one`, at least one
-    /// batch). Starts the downloads for the others. Returns an error only if it concerns the first batch.
+    /// Returns the real batches for `stored`, which a consumer has read from the log, without
+    /// waiting for the store. The result ends before the first batch whose object is not cached, or
+    /// at `max_bytes`. With `min_one`, the first batch may exceed that limit.
+    ///
+    /// Starts to download the missing objects, at most `AHEAD_MAX` of them. Returns an error only
+    /// if it concerns the first batch.
     pub fn resolve_cached(
         self: &Arc<Self>,
         stored: &[u8],
@@ -110,8 +114,8 @@ impl Diskless {
             });
             match added {
                 Ok(true) => {}
-                // The reader first gets the batches before the error, and meets it on its next
-                // read.
+                // Only an error at the first batch is returned. Otherwise the consumer gets the
+                // batches before the error, and meets the error on its next read.
                 Err(error) if resolved.batches.is_empty() && awaited.is_empty() => {
                     return Err(error);
                 }
@@ -123,6 +127,7 @@ impl Diskless {
         }
 
         resolved.is_loading = !awaited.is_empty();
+        // `is_cut` tells the caller that more batches follow than are returned.
         resolved.is_cut |= resolved.is_loading;
         Ok(resolved)
     }
@@ -147,6 +152,8 @@ impl Diskless {
             return Ok(());
         }
 
+        // Without the object of its first batch the consumer gets nothing, so that download has
+        // priority. Later objects are only prefetched.
         let is_needed = out.is_empty() && awaited.is_empty();
         let lookup = self.cache.lock().look_up(object, size as usize, is_needed, Instant::now());
         match lookup {
@@ -158,8 +165,8 @@ impl Diskless {
                 if !reference.restore(batch.header(), real, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
-                    // The object is read again after a backoff. Its other batches may be intact, so their readers only
-                    // wait.
+                    // Drop the object from the cache, and download it again after a backoff. Its other
+                    // batches may be intact, so their readers get the retriable `Unavailable`.
                     let pause = archive::Error::Unavailable(error.to_string());
                     self.cache.lock().fail(object, pause, Instant::now());
                     return Err(error);
@@ -304,8 +311,8 @@ impl Diskless {
             ErrorCode::KafkaStorageError
         };
 
-        // Read only one batch at first, which nearly always has the record. More are needed only if
-        // its matching records precede the log start.
+        // Read only one batch at first: a limit of one byte yields exactly one. That batch nearly
+        // always has the record. More are needed only if its matching records precede the log start.
         let mut from = candidate.offset.max(view.log_start_offset());
         let end = view.log_end_offset();
         let mut max_bytes = 1;

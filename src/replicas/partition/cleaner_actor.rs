@@ -108,11 +108,14 @@ impl Cleaner {
         if self.is_scanning || !config.log_cleaner_enable() {
             return;
         }
+        // A compaction whose disk is stuck does not count, so that it cannot block all others.
         if self.spec.state.registry.lock().running_if(|id| self.is_advancing(id)) >= threads {
             return self.schedule_scan(ctx);
         }
 
         self.is_scanning = true;
+        // The scan borrows the set of unopened logs that are known to need no compaction, and
+        // returns it updated.
         let scan = CompactionScan {
             spec: self.spec.clone(),
             clean_at_rest: std::mem::take(&mut self.clean_at_rest),
@@ -205,6 +208,7 @@ impl CompactionScan {
     /// Returns the logs that should be compacted, and the partitions that need not be examined
     /// again until their log is opened. Finds nothing while deletions are paused.
     async fn run(mut self) -> (Vec<(Arc<Replica>, Candidate)>, HashSet<TopicIdPartition>) {
+        // The ages of records are measured at a time that the other nodes' clocks confirm.
         let Some(as_of) = self.spec.table.deletions().expiry_time(&self.spec.clock) else {
             return (Vec::new(), self.clean_at_rest);
         };
@@ -219,6 +223,7 @@ impl CompactionScan {
                 && !replica.device().is_stuck()
                 && self.spec.table.moving(&replica.id).is_none()
                 && is_free;
+            // Logs are opened only on demand. This opens one if it may have uncompacted segments.
             if may_be_compacted && self.open_if_dirty(&replica).await {
                 open.push(replica);
             }
@@ -285,6 +290,7 @@ fn find_candidates(
                     candidates.push((replica, candidate));
                 }
             }
+            // Skip this log for a while, and count it as uncleanable.
             Err(error) => give_up(spec, &replica, view.size(), &error.to_string()),
         }
     }

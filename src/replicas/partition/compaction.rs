@@ -88,8 +88,8 @@ impl Compaction {
         let deletions = self.spec.table.deletions();
         let clock = &self.spec.clock;
 
-        // Tombstones expire by a time that other nodes confirm, since this node's clock may be
-        // wrong.
+        // This node's clock may be wrong. So tombstones expire by a time that other nodes confirm,
+        // and the retention of new ones begins at a time that is not behind theirs (`stamp`).
         match self.clean(deletions.confirmed_time(clock), deletions.stamp(clock)).await {
             Ok(stats) => {
                 self.spec.state.registry.lock().succeeded(&self.guard.id);
@@ -104,6 +104,7 @@ impl Compaction {
                 tracing::info!(partition = %name, took_ms, from_bytes = stats.read_bytes,
                     to_bytes = stats.written_bytes, segments = stats.segments, "compacted a log");
             }
+            // The partition has become unavailable, although nobody has cancelled the compaction.
             Err(EarlyEnd::Moot(code)) if code != ErrorCode::None && self.pacer().is_wanted() => {
                 tracing::warn!(partition = %name, %code, "compaction ended early: the log is not available");
             }
@@ -112,6 +113,7 @@ impl Compaction {
                 tracing::debug!(partition = %name, %code, "compaction ended early");
             }
             Err(EarlyEnd::Failed(error)) => {
+                // The log could not be read or written. The cleaner skips it for a while.
                 let bytes = self.candidate.cleanable_bytes;
                 give_up(&self.spec, &self.replica, bytes, &error.to_string());
             }
@@ -169,6 +171,7 @@ impl Compaction {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
         let view = self.replica.view().await?;
         let below = self.candidate.first_uncleanable;
+        // Store the recovery point first, so that no check after a crash begins inside a new segment.
         self.checkpoint_recovery_point().await?;
 
         loop {
@@ -188,6 +191,7 @@ impl Compaction {
                 let mut pacer = self.pacer();
                 let pushing = spawn_blocking(move || {
                     inlining.push(&real)?;
+                    // `take` throttles the work, and returns `false` if it has been cancelled.
                     let is_wanted = pacer.take(real.len() as u64);
                     Ok::<_, Error>(is_wanted.then_some(inlining))
                 });
@@ -213,10 +217,13 @@ impl Compaction {
         now: Millis,
         stamp: Millis,
     ) -> Result<Stats, EarlyEnd> {
+        // Store the recovery point first. With an older one, a check after a crash could begin in
+        // the middle of a merged segment, and miss markers that are compacted away.
         self.checkpoint_recovery_point().await?;
 
         let limits = self.key_map_limits();
         let candidate = self.candidate;
+        // The pacer throttles the I/O, and ends the work if the compaction is cancelled.
         let mut pacer = self.pacer();
         let mut work = spawn_blocking(move || {
             Work::begin(basis, &candidate, limits, now, &mut |bytes| pacer.take(bytes))
@@ -241,6 +248,8 @@ impl Compaction {
             work = returned_work;
             let Some(replacement) = next? else { break };
 
+            // Whether this group has tombstones or markers whose retention has run out. They were
+            // either kept for a lagging replica, which is noted, or removed.
             let has_expired = work.stats().expired_batches > expired_before;
             if has_expired && holds_tombstones {
                 self.spec.table.note_held_tombstones(self.replica.id);
@@ -308,7 +317,8 @@ impl Compaction {
         removes_tombstones: bool,
     ) -> Result<(), EarlyEnd> {
         // Step 1: mark the new files as complete. `Ok(false)` means that the old segments have
-        // changed meanwhile. A removal of tombstones is stored first, which waits for the disk.
+        // changed meanwhile. If tombstones are removed, the log first stores that fact, which waits
+        // for the disk, and so runs on the blocking pool.
         let new = replacement.clone();
         let begin = move |log: &mut Log| log.begin_replacing(&new);
         let marked = if removes_tombstones {
@@ -336,10 +346,12 @@ impl Compaction {
         let table = self.spec.table.clone();
         let replica = self.replica.clone();
         let finish = move |log: &mut Log| {
-            // A replica that moves to another log directory must not be compacted. The mover also
-            // messages this actor before it copies, so either the move or the compaction sees the
-            // other. And a new replica may have begun to copy the old segments, and need their
-            // tombstones.
+            // Two things may have happened since the segment was written:
+            //
+            // - The replica has begun to move to another log directory, and must not be compacted.
+            //   The mover also messages this actor before it copies, so either the move or the
+            //   compaction sees the other.
+            // - A new replica has begun to copy the old segments, and needs their tombstones.
             if table.moving(&replica.id).is_some()
                 || (removes_tombstones && must_hold_tombstones(&replica))
             {

@@ -20,7 +20,8 @@ impl PartitionManager {
     /// topic in another cluster), and what `vltava undo` keeps of its deleted records.
     pub(super) fn topic_settings(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
-        // A topic stays encrypted if its key setting has vanished without an explicit deletion.
+        // If the topic's master key has vanished from its configuration without an explicit
+        // deletion, go on encrypting with the former key.
         let settings = self
             .settings
             .for_overrides(&self.spec.config.load(), overrides)
@@ -42,6 +43,9 @@ impl PartitionManager {
             undo => Arc::new(LogSettings { undo, tier, ..(*settings.log).clone() }),
         };
 
+        // After a mirror has stopped, these are the offsets at which the topic's own records begin.
+        // A planned switch moves a topic's producers from one cluster to the other: the topic is
+        // "fenced" where it refuses them, and "switched" where they continue.
         let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
         ReplicaSettings {
             is_mirrored,
@@ -54,24 +58,28 @@ impl PartitionManager {
     }
 
     /// Gives the replicas their new settings after the metadata has changed from `before` to
-    /// `image`. Only a change of the broker's settings, or of a mirror, visits all replicas.
+    /// `image`. First finds out what has changed, and returns if nothing has. Then recomputes the
+    /// settings of the topics concerned. Only a change of the broker's settings, or of a mirror,
+    /// visits all replicas.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
         // The healer, which moves replicas by itself, stores its journal among the broker's
-        // settings every few seconds. No log depends on that.
+        // settings every few seconds. No log depends on the journal, so that is no change here.
         let broker_changed = !Arc::ptr_eq(&config, &self.config)
             && !healer_journal::is_only_change(&self.config, &config);
 
+        // `vltava undo` needs to know when a topic of each name was deleted or restored.
         self.reused_names.update(before, image);
-        // Changes of retention or cleanup policy that `vltava undo` has begun or ceased to cover.
-        // Such a change of a broker's default concerns all topics.
+        // A "limit" is a change of retention or cleanup policy that `vltava undo` can still revert,
+        // so the logs keep what it deletes. These are the limits that have just begun or ceased to
+        // be revertible. One that concerns a broker's default affects all topics.
         let limits = self.update_limits(before, image);
         let broker_changed = broker_changed
             || limits.iter().any(|limit| ResourceType(limit.resource_type) != ResourceType::TOPIC);
         let topics_with_new_limits =
             HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|limit| limit.resource.into()));
-        // Mirrors, undo and tables keep their state in special settings. Any of them but those of
-        // undo and tables may concern a mirror.
+        // Mirrors, undo and tables keep their state in special entries of the configuration, the
+        // "copies". If only entries of undo and tables differ, no mirror has changed.
         let same_mirrors = image
             .configs
             .differing_copies(&before.configs)
@@ -123,8 +131,8 @@ impl PartitionManager {
             self.configure(&replica, settings.clone());
             let id = &replica.id;
             if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
-                // `min.insync.replicas` decides whether a damaged replica may fetch its records
-                // again.
+                // `min.insync.replicas` may have changed. It decides whether this replica may leave
+                // the in-sync set to repair itself, should it find damage.
                 replica.update_redundancy(self.spec.node_id, partition);
             }
         }

@@ -134,7 +134,8 @@ impl Replica {
         let segments = self.shared_view().segments();
         let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);
         if segment.is_some_and(|segment| segment.is_old()) {
-            // All replicas have these old-format records. They would resign in turn, and repair nothing.
+            // All replicas have the same unreadable records of message format 0 or 1. They would
+            // resign in turn, and repair nothing.
             tracing::error!(partition = %self.name, %error, "cannot read records of format 0 or 1");
             return error.code();
         }
@@ -158,8 +159,10 @@ impl Replica {
             unrepaired: damage.and_then(|earlier| earlier.unrepaired),
         };
 
-        // A leader resigns if another replica can lead. But not soon after a failed repair, unless
-        // it could fetch the records anew: two damaged replicas would otherwise lead alternately.
+        // A leader resigns if another replica can lead. It stays, however, if a repair has failed
+        // recently and it cannot fetch the whole segments anew either: two damaged replicas would
+        // otherwise lead alternately. A follower resigns, which means that it leaves the in-sync
+        // set, only if one of the repair methods is possible.
         let may_resign = if leads {
             has_others && (self.redundancy().may_recopy || !merged.is_unrepaired())
         } else {

@@ -114,8 +114,9 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
 /// ends the actor. The files are deleted after `file.delete.delay.ms`, unless `fate` keeps them for
 /// an operator, or `vltava undo` keeps them to restore a deleted topic.
 ///
-/// `ticket` is the replica's turn among those of the same name. `keeping` is a token that is held
-/// until the directory is renamed and listed for `vltava undo`.
+/// Replicas of the same name share a directory name, so they are created and removed in turn, and
+/// `ticket` is this replica's place in that queue. `keeping` is a token that is held until the
+/// directory is renamed and listed for `vltava undo`.
 pub(super) async fn remove_replica(
     undo: Undo,
     supervisor: Addr<Supervisor>,
@@ -126,6 +127,7 @@ pub(super) async fn remove_replica(
 ) {
     let logs = undo.logs.clone();
     ticket.until_turn().await;
+    // Saves what must outlive the replica. From here on `fate` is either `Deleted` or `Kept`.
     let fate = prepare_removal(&undo, &replica, fate).await;
 
     // A "stray" is a directory that no replica uses, and that only an operator removes.
@@ -137,14 +139,16 @@ pub(super) async fn remove_replica(
     // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
     let renamed = replica
         .with_log(move |log| {
+            // `note_stray` lists the directory only if its new name is that of a stray.
             log.rename_dir(&name_for_actor)
                 .inspect(|path| logs_for_actor.note_stray(log_dir, path.clone()))
         })
         .await;
-    // The supervisor's reply only says whether the child existed.
+    // End the partition's actor. The supervisor's reply only says whether the actor existed.
     let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
     let renamed = match renamed {
         Ok(renamed) => {
+            // Remove the log's entries from the checkpoint files.
             logs.forget(replica.log_dir(), &replica.name);
             renamed
         }

@@ -73,6 +73,7 @@ async fn expire(spec: &CleanerSpec, replica: &Arc<Replica>, ahead_ms: Millis) ->
         if candidate.cleanable_bytes > 0 {
             let spec = spec.clone();
             let replica = replica.clone();
+            // Nobody cancels this compaction, so the flag stays set.
             let wanted = Arc::new(AtomicBool::new(true));
             Compaction { spec, replica, candidate, wanted, guard }.run_at(time).await?;
         }

@@ -175,12 +175,13 @@ pub(super) fn open(
     truncations: u64,
     now: Millis,
 ) -> Result<FutureLog, Error> {
+    // Whether this process has opened the copy before. A sync of it may have failed then.
     let is_reopened = moving.is_reopened.swap(true, Ordering::AcqRel);
     // An earlier attempt has synced the records below this offset, so they are not copied again.
     let recovery_point = moving.view().recovery_point();
 
-    // The name of a new log may not be on its disk yet. After a power loss, a copy without its log would tell the next
-    // start that records are missing.
+    // Sync the directory that contains the source log, whose name may not be on the disk yet if it
+    // is new. After a power loss, a copy without its log would look as if records were missing.
     if let Some(source_dir) = logs.dirs().get(moving.replica.log_dir()) {
         logs.files()
             .fsync_dir(source_dir.path())
@@ -206,8 +207,9 @@ pub(super) fn open(
     }
 
     let source = moving.replica.shared_view();
-    // An earlier process has begun this copy. The log may have been compacted since, while the
-    // copy's disk was away, and have lost tombstones that the copy still needs.
+    // A copy that an earlier process has begun (`resumed`) may be outdated. The source may have
+    // been compacted while the copy's disk was away, and has all its tombstones only from
+    // `complete_from` on. A copy that ends before that offset would keep deleted keys for ever.
     let settings = log.settings();
     let may_miss_tombstones = moving.resumed
         && !is_reopened
@@ -279,6 +281,8 @@ fn append(
 ) -> Result<usize, Error> {
     let start = source.log_start_offset();
     if log.log_end_offset() < source.local_start_offset() {
+        // The source no longer has the records that the copy needs next. Empty the copy, and
+        // continue at the start of the source's local records.
         log.begin_like(source, now)?;
     }
     // The copy must be encrypted if the source is, even if the topic's setting is missing.
@@ -294,7 +298,8 @@ fn append(
             && first < from
             && log.size() == 0
         {
-            // The log starts in the middle of a batch. The copy starts at the beginning of that batch until it has it.
+            // The source starts in the middle of a batch, and batches are copied whole. So the copy
+            // starts at the beginning of that batch, until `delete_records` below moves its start.
             log.truncate_fully_and_start_at(first, now)?;
         }
         copied = bytes.len();
@@ -322,6 +327,7 @@ pub(super) fn swap(
 ) -> Result<(Box<Log>, Swapped), Error> {
     let end = source.log_end_offset();
     let committed = source.view().high_watermark();
+    // Copy the last records, and sync both logs.
     match finish(moving, &mut source, &mut future, now) {
         Ok(true) => {}
         Ok(false) => return Ok((source, Swapped::NotYet(Box::new(future)))),
@@ -334,6 +340,7 @@ pub(super) fn swap(
     let noted = logs.note_start(moving.to, &replica.name, future.log.offsets());
     let exchanged = noted.and_then(|()| exchange_names(logs, moving, &mut source, &mut future.log));
     if let Err(error) = exchanged {
+        // The copy stays a copy, so remove the checkpoint entry that was just stored for it.
         logs.forget(moving.to, &replica.name);
         return Ok((source, Swapped::Failed(error)));
     }
@@ -344,6 +351,7 @@ pub(super) fn swap(
     *moving.source.lock() = Some(source.dir().to_path_buf());
 
     // Close both logs, and open the copy anew with the state that the source had only in memory.
+    // That is the transactions under verification, the count of truncations and the leader epochs.
     let verifications = source.take_verifications();
     let truncations = source.truncations();
     let epochs = source.view().epochs();
@@ -378,6 +386,7 @@ fn finish(
     let first_segment = |log: &Log| log.view().segments().first().map(|first| first.base_offset());
     let has_stale_references =
         source.settings().diskless && first_segment(&future.log) < first_segment(source);
+    // The copy also starts again if the source was truncated since the copy began.
     if future.truncations != source.truncations() || has_stale_references {
         future.truncations = source.truncations();
         future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
@@ -386,7 +395,8 @@ fn finish(
     if let Some(gap) = source.gap()
         && !source.view().is_leader()
     {
-        // After the swap, the gap would be forgotten, and the leader would never resend the missing records.
+        // A crash has left a gap in this follower's log. The copy would not know of the gap, so
+        // after the swap the leader would never be asked for the missing records.
         let text =
             format!("records from offset {gap} on may be missing until a leader has answered");
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
@@ -396,7 +406,8 @@ fn finish(
     future.update_settings();
     append(&mut future.log, source.view(), FINAL_COPY_MAX, end, now)?;
     if future.log.log_end_offset() < end || moving.is_cancelled() {
-        // Another leader may remove records that are not committed, and the copy would keep them.
+        // The swap is put off, so drop the uncommitted records from the copy again. Another leader
+        // may remove them from the source, and the copy would keep them.
         future.log.truncate_to(source.view().high_watermark(), now)?;
         return Ok(false);
     }
@@ -413,9 +424,11 @@ fn finish(
     Ok(!moving.is_cancelled())
 }
 
-/// Gives the copy the partition's name, and marks `source` for removal; or gives both their old names back after an
-/// error. Two directories with that name must have the same records: new ones would be in one of them only, and the
-/// next start might use the other.
+/// Gives the copy the partition's name, and renames `source` for removal. After an error, both get
+/// their old names back.
+///
+/// The two must not both keep the partition's name while the log is in use: new records would go
+/// into only one of them, and the next start might choose the other.
 fn exchange_names(
     logs: &LogManager,
     moving: &Move,
@@ -435,7 +448,8 @@ fn exchange_names(
     // Undo both renames, the source's first.
     let mut undone = Ok(());
     if !source.dir().ends_with(&partition_name) {
-        // The old log was renamed, perhaps not durably. If that cannot be undone, the future log replaces it.
+        // The source was renamed, but perhaps not durably. If that cannot be undone, the exchange
+        // counts as done, and the copy is the log.
         if let Err(error) = source.rename_dir(&partition_name) {
             tracing::error!(partition = %name, %error, "the rename of a moved replica's old directory may not be durable: it may reappear after a power loss");
             return Ok(());
@@ -443,7 +457,8 @@ fn exchange_names(
         undone = sync_parent(logs, &source.dir());
     }
     if let Err(error) = undone.and_then(|()| rename(logs, copy, &moving.name)) {
-        // The metadata names the future log's directory, so the next start would use the unfinished copy.
+        // The copy may still have the partition's name, and the metadata already names its log
+        // directory. So the next start would use it, and miss any record written from now on.
         tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's directory name: taking the replica offline");
         moving.replica.set_offline(Cause::LogFailing);
     }

@@ -118,9 +118,12 @@ impl History {
             return cut(log);
         }
 
+        // `kind` is `Aside` if `acks=all` may have acknowledged the records, which raises the alarm.
+        // `from` may lie after `offset`, if the first records need not be saved.
         let (kind, from) = self.judge(log, offset, why);
         let end = log.log_end_offset();
-        // The records before `head` and those from `from` on are saved: all if the log begins anew.
+        // `keep_outside` saves the records before `head` and those from `from` on. So `MAX` saves
+        // the whole log, which is emptied in these two cases, and `MIN` saves only the tail.
         let head =
             if matches!(why, Cut::Whole(_) | Cut::Compacted) { Offset::MAX } else { Offset::MIN };
         let truncations = log.truncations();

@@ -64,8 +64,12 @@ pub(super) fn has_failed_directory(logs: &LogManager) -> bool {
 }
 
 impl PartitionManager {
-    /// Decides in which log directory a replica that has no actor yet starts, or that it cannot
-    /// start because its log is missing.
+    /// Decides in which log directory a replica that has no actor yet starts:
+    ///
+    /// - `Named`: in the working directory that the metadata names.
+    /// - `Any`: wherever its log was found, or in any directory if it is new.
+    /// - `Missing`: nowhere, because it may have had records, and its log is gone.
+    /// - `Unknown`: nowhere for now, because it may have a log in a directory that has failed.
     pub(super) fn home(
         &self,
         name: &TopicPartition,
@@ -83,8 +87,9 @@ impl PartitionManager {
         }
 
         let is_directory_gone = match named {
-            // The metadata has a placeholder, which is derived from the ids of all the node's
-            // disks. The log may have been on a disk that was replaced since.
+            // The metadata does not know the directory, and has a placeholder that is derived from
+            // the ids of all the node's disks. If these give another placeholder now, a disk was
+            // replaced, and the log may have been on it.
             Some(named) if is_unknown_directory(named) => {
                 named != unknown_directory(&self.spec.logs)
             }

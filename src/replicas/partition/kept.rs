@@ -79,19 +79,27 @@ impl Review {
         }
     }
 
-    /// Reviews the folders of one log directory, unless its last review is still running. With
-    /// `searches`, it first looks on the disk for new folders with deleted records. Waits for the
-    /// disk.
+    /// Reviews the folders of one log directory, unless its last review is still running. Waits for
+    /// the disk. The steps are:
+    ///
+    /// 1. Update the list of folders. With `searches`, or if the disk lacks space, look on the disk
+    ///    for new folders with deleted records.
+    /// 2. Remove the records that were set aside and are back in their log.
+    /// 3. Remove what exceeds the bounds on age and size.
+    /// 4. Check the logs of deleted topics that have not been checked yet.
     fn run(&self, log_dir: usize, searches: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
         let logs = &self.spec.logs;
         let mut bounds = self.bounds(log_dir);
         if let Some(journal) = logs.dirs()[log_dir].journal() {
+            // The disk's journal reports the records that it could not replay, until an operator
+            // has removed their files. Notice such removals.
             journal.replay().confirm_losses();
         }
 
         // A log adds deleted records to its folders without telling anybody, so list them anew.
-        // Space that a log is about to free need not be taken from the folders.
+        // `lacking_bytes` is the space that must be freed by removing folders. Space that a log is
+        // about to free by itself is subtracted from it.
         if searches || (bounds.window_ms > 0 && bounds.lacking_bytes > 0) {
             for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
                 logs.note_folders(log_dir, &replica.name);
@@ -102,6 +110,8 @@ impl Review {
             }
         }
         if searches {
+            // Reread the notes in the directories of deleted topics, which may have been damaged or
+            // repaired since.
             logs.review_deleted(log_dir);
         }
 
@@ -112,8 +122,8 @@ impl Review {
         folders.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
 
         // Remove the records that were set aside, once an electable replica has them in its log
-        // again.
-        // `rounds` counts the reviews of each folder, and forgets those that this one passes over.
+        // again. `rounds` counts the reviews of each folder. It is filled anew each time, so that
+        // it forgets the folders that this review passes over.
         let rounds_before = std::mem::take(&mut *rounds);
         for kept in folders.iter().filter(|kept| kept.kind == Kind::Aside) {
             let replica = self.spec.table.find(&kept.partition);
@@ -138,6 +148,7 @@ impl Review {
         // Check and sync the logs of deleted topics whose last epoch is not known yet. This too is
         // retried less and less often.
         for kept in &folders {
+            // `whole` is set if the folder is the whole log of a deleted topic.
             let lacks_epoch = kept.whole.as_ref().is_some_and(|whole| whole.epoch.is_none());
             if !lacks_epoch {
                 continue;
@@ -159,10 +170,12 @@ impl Review {
         }
 
         let image = self.spec.table.image.load();
+        // A "displaced" topic has given up its name to a restored one, and has not yet returned
+        // under its new name. Nobody has asked to delete its records.
         let displaced = undo::displaced(&image);
+        // The keys of those entries about restored topics that this release cannot read. Such a
+        // topic may need any log whose topic id appears in the entry's text.
         let sources = unreadable::mentioning(&image, &format!("{UNDO}source:"), "");
-        // These entries describe restored topics in a format that this release cannot read. Such a
-        // topic may need any log whose topic id appears in their text.
         let is_needed = |kept: &Kept| {
             let Some(deleted_log) = &kept.whole else { return false };
             let id = deleted_log.topic_id;

@@ -188,6 +188,8 @@ impl Replica {
             machine.begin(high_watermark, start, if is_reported { inherited } else { None });
         }
 
+        // A report on inherited records travels to the controller with a proposal of the unchanged
+        // in-sync set. If one is due now, have it sent.
         let has_new_proposal = machine.check_inherited(written, now, limits);
         if has_new_proposal {
             table.note_proposal(self.id);

@@ -53,6 +53,7 @@ impl Surveyor {
             report.extend(earlier.map(|entry| (replica.id, *entry)));
             let end = replica.open_view().map(|view| view.log_end_offset());
             let is_same = matches!(earlier, Some((_, Holding::Log(reported))) if Some(reported.offset) == end);
+            // A replica that cannot serve all its records is no longer a plain `Holding::Log`.
             if !is_same || !self.serves_all(replica) {
                 to_ask.push((earlier.is_some(), replica));
             }
@@ -90,23 +91,21 @@ impl Surveyor {
         if inherited.is_some() && replica.settings().is_mirrored {
             inherited = None;
         }
-        // Asked in the partition's actor, behind the last append of an earlier epoch.
+        // Ask inside the partition's actor, so that any append of an earlier epoch is written first.
         let asked = replica
             .device()
             .unless_stuck(replica.with_log(move |log| reliable_end(log, epoch, inherited)))
             .await;
 
         let status = replica.status();
+        // A log counts as missing only if all disks work. Otherwise it may be on the failed one.
         let is_missing = status.lacks_log() && !has_failed_directory(&self.logs);
         // An unusable log that is known to be the best must not be passed over without an operator.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
             Ok(Ok(end)) if !replica.is_offline() => {
-                if self.serves_all(replica) {
-                    Holding::Log(end)
-                } else {
-                    Holding::Unserved(end)
-                }
+                // A replica that has damage, or cannot serve now, loses to another with the same end.
+                if self.serves_all(replica) { Holding::Log(end) } else { Holding::Unserved(end) }
             }
             // `lacks_kept`: the topic was restored by an undo, and this replica's records were
             // gone.

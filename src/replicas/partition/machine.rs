@@ -218,6 +218,7 @@ impl Machine {
                 existing.unwrap_or_else(|| Follower::new(id, caught_up))
             })
             .collect();
+        // A follower that has left the in-sync set must catch up anew.
         self.reset_removed_followers(partition);
 
         if self.followers.is_empty() {
@@ -232,11 +233,16 @@ impl Machine {
 
         self.leader_epoch = partition.leader_epoch;
         self.partition_epoch = partition.partition_epoch;
+        // After an unclean election the partition is "recovering", until the leader has told the
+        // controller otherwise. `is_unclean` remembers that election for the whole leader epoch.
         self.is_recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
         self.is_unclean |= self.is_recovering;
         self.isr.clone_from(&partition.isr);
+        // The metadata now shows the removals that so far only a controller response had reported.
         self.leaving.clear();
+        // If the metadata has this leader's report on inherited records, they may be committed.
         self.note_reported(partition.inherited);
+        // Do not wait for replicas outside the in-sync set until they fetch again.
         self.stop_waiting_for_outsiders();
         self.assert_invariants();
     }
@@ -360,6 +366,7 @@ impl Machine {
             .iter_mut()
             .find(|follower| follower.id == progress.follower)
             .ok_or(ErrorCode::UnknownLeaderEpoch)?;
+        // A lower broker epoch means that the request is from before the follower's restart.
         if progress.broker_epoch != i64::from(NONE) && progress.broker_epoch < follower.broker_epoch
         {
             return Err(ErrorCode::NotLeaderOrFollower);
@@ -379,6 +386,7 @@ impl Machine {
         let has_committed_records = follower.log_end >= begun.high_watermark;
         let has_reached_epoch = follower.log_end >= begun.epoch_start;
 
+        // A follower is eligible if its broker is registered, unfenced and not shutting down.
         if !is_in_sync && follower.is_eligible && has_committed_records && has_reached_epoch {
             // The follower may lack uncommitted records, and gets the usual time to fetch them.
             follower.caught_up = now;
@@ -457,8 +465,9 @@ impl Machine {
                 self.leaving.extend(before.into_iter().filter(|id| !self.isr.contains(id)));
                 self.proposed = None;
                 self.is_recovering = false;
-                // The controller has the report on inherited records now. One of Kafka or of an
-                // earlier release ignores it, so do not wait for the metadata to show it.
+                // The controller has received the report on inherited records, so they may be
+                // committed. Do not wait for the metadata to show the report: a Kafka controller, or
+                // one of an earlier release, does not store it.
                 self.note_reported(sent.inherited);
                 false
             }

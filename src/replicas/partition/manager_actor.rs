@@ -200,7 +200,8 @@ impl PartitionManager {
         }));
     }
 
-    /// Brings the replicas in line with a new image, and then publishes its offset.
+    /// Brings the replicas in line with a new metadata image. Then publishes the image's offset, by
+    /// which others know that the replicas have applied it.
     pub(super) fn apply_image(&mut self, image: Arc<Image>) {
         // Skip images from before registration, unless the manager has restarted and already has replicas.
         if !self.has_started && !self.is_registered_in(&image) && self.spec.table.is_empty() {
@@ -209,10 +210,11 @@ impl PartitionManager {
 
         let before = std::mem::replace(&mut self.image, image.clone());
         self.spec.table.image.store(image.clone());
+        // Replicas of the same name wait for each other in a queue. Drop the queues that are empty.
         self.spec.names.lock().forget_free();
 
-        // Settings first: a smaller in-sync set may be enough for the old `min.insync.replicas`, but not for the new
-        // one.
+        // Settings first: the image may shrink an in-sync set and raise `min.insync.replicas` at
+        // once, and the smaller set must not be judged by the old value.
         self.apply_configs(&before, &image);
         if !image.topics.is_same(&before.topics) {
             self.apply_topics(&before, &image);
@@ -223,8 +225,10 @@ impl PartitionManager {
         }
 
         if image.next_producer_id > before.next_producer_id {
+            // Each log directory keeps a note of how far the producer ids have been given out.
             self.note_producer_ids(image.next_producer_id);
         }
+        // This does something only once, for the first image after the registration.
         self.set_strays_aside(&image);
         self.publish_applied_offset(image.provenance.offset);
     }
@@ -265,12 +269,13 @@ impl PartitionManager {
             _ => return table.set_applied_offset(offset),
         };
 
-        // The starts of replicas that wait for a deleted one of the same name.
+        // A replica starts late if a deleted one of the same name has to be removed first.
         let late = std::mem::take(&mut self.late);
         let to_open = started
             .into_iter()
             .filter(|replica| !replica.is_offline() && self.must_open_at_once(replica))
             .collect();
+        // Nothing happens until this future is awaited below.
         let making_dirs = make_dirs(self.opening.clone(), to_open);
 
         task::spawn(async move {
@@ -320,6 +325,8 @@ impl PartitionManager {
             return;
         }
         self.has_started = true;
+        // Only now is the metadata current enough to tell which offline replicas may start empty,
+        // and copy their records from the leader.
         self.replace_offline(image);
 
         let assigned: HashSet<_> =
@@ -356,6 +363,7 @@ impl PartitionManager {
                     // A test can make the node pause or panic here.
                     #[cfg(debug_assertions)]
                     vltava_runtime::faults::pass("stray", &name.topic);
+                    // Renames the directory.
                     undo.retire(log_dir, &name);
                 });
                 // An error means that the node is stopping.
@@ -435,8 +443,8 @@ impl PartitionManager {
                 replica
             });
             replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
-            // Tell the controller if it has the wrong log directory, and have all checked again
-            // later.
+            // Tell the controller if the metadata names the wrong log directory. Clearing `agreed`
+            // makes the next regular check compare the directories of all replicas.
             self.reporter.compare(&replica, registration);
             self.agreed = None;
         }
@@ -457,9 +465,9 @@ impl PartitionManager {
         let name = &replica.name;
         let id = replica.id;
 
-        // If there is no other log, the replica may adopt an old one, and goes to its log
-        // directory: a stray (a directory that was set aside), or the log that `vltava undo` has
-        // kept of the deleted topic that this one restores.
+        // A replica that has no log of its own may adopt an old one, and then goes to the log
+        // directory of that log. The old log is a stray (a directory that was set aside), or the one
+        // that `vltava undo` has kept of the deleted topic that this topic restores.
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = if wants_stray {
@@ -469,6 +477,7 @@ impl PartitionManager {
         };
         let home = match stray {
             Some(stray) if !self.has_found(name, id) => {
+                // A directory of this name on another disk is not this replica's, and becomes a stray.
                 self.places.disown(name, stray.log_dir);
                 Home::Named(stray.log_dir)
             }
@@ -478,6 +487,8 @@ impl PartitionManager {
         let required_dir = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
+            // The replica starts empty, which is safe if another one leads and this one cannot be
+            // elected (`may_copy`).
             Home::Missing if may_start_empty || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");

@@ -118,6 +118,7 @@ impl Mover {
     /// elsewhere. For a replica that does not exist yet, it remembers the directory as preferred.
     fn alter(&self, request: &AlterLogDir, ctx: &mut Context<Self>) -> Result<(), ErrorCode> {
         if !names::has_future(&request.name) {
+            // The topic's name is too long for the directory name of a future log.
             return Err(ErrorCode::InvalidTopicException);
         }
 
@@ -129,6 +130,7 @@ impl Mover {
             return Err(ErrorCode::KafkaStorageError);
         }
         if self.spec.config.load().is_cordoned(&request.path) {
+            // A cordoned log directory takes no new replicas.
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
 
@@ -152,7 +154,8 @@ impl Mover {
             self.spec.table.end_move(moving);
         }
 
-        // A cancelled move may still complete, so start a move back even if the replica is still here.
+        // Nothing is to do if the replica is in the requested directory. But the move that was just
+        // cancelled may still complete, so in that case start a move back.
         if replica.log_dir() == to && earlier_move.is_none() {
             return Ok(());
         }
@@ -209,9 +212,9 @@ impl MoveTask {
     async fn run(self) {
         let name = &self.moving.replica.name;
         if self.moving.replica.log_dir() == self.moving.to {
-            // This is a move back, after a move away was cancelled. That one may be about to
-            // complete. Once the partition's actor has handled this empty message, it has, or never
-            // will.
+            // This is a move back, after a move away was cancelled. The cancelled move may be about
+            // to swap the logs, which it does in the partition's actor. Once the actor has handled
+            // this empty message, that swap has either happened or never will.
             let _ = self.moving.replica.with_log(|_| ()).await;
             if self.moving.replica.log_dir() == self.moving.to {
                 return self.spec.table.end_move(&self.moving);
@@ -219,9 +222,10 @@ impl MoveTask {
         }
 
         if !self.moving.resumed {
-            // The move may wait long for its permit. The next start finds the empty copy, and continues the move. An
-            // error is ignored: the first attempt meets it again, and handles it. One copy is created at a time:
-            // thousands may begin at once, and would keep all other work from the disk.
+            // Create the empty copy now, since the move may wait long for its turn. If the node
+            // restarts meanwhile, it finds the copy and continues the move. An error is ignored: the
+            // first attempt meets it again, and handles it. One copy is created at a time, because
+            // thousands of moves may begin at once, and would keep all other work from the disk.
             let _permit = self.creating.acquire().await;
             drop(self.open_copy().await);
         }
@@ -261,7 +265,8 @@ impl MoveTask {
                 }
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "moving the replica failed; trying again");
-                    // The move may keep failing for a long time. The manager reports the old directory meanwhile.
+                    // The move may keep failing for a long time. Until the next attempt has caught up,
+                    // the controller is told again that the replica is in its old directory.
                     self.moving.set_announced(false);
                     tokio::time::sleep(BACKOFF).await;
                 }
@@ -340,12 +345,14 @@ impl MoveTask {
             let (copied, returned) = match copying.await {
                 Ok(done) => done,
                 Err(error) => {
+                    // If the source has a damaged batch, have it repaired from the other replicas.
                     self.report_damage(&error, truncations).await;
                     return Err(error);
                 }
             };
             copy = returned;
 
+            // Charge the chunk to the throttle that all moves share. The next round sleeps for it.
             let rate = self.rate();
             self.throttle.lock().spend(
                 copied as f64,

@@ -110,7 +110,9 @@ fn erase_folders(
             continue;
         }
 
-        // A topic that was deleted after the order keeps its directory, and can still be restored.
+        // A deleted or stray directory is erased whole, unless its topic was deleted after the order
+        // and can still be restored. In all other directories, only the folders from before the
+        // order are erased. Each entry of `to_erase` is a path and the time of its deletion.
         let is_later = deletion.is_some_and(|(_, act)| act.time > time);
         let mut to_erase = match directory.kind {
             Directory::Stray(_) | Directory::Deleted(_) if !is_later => {
@@ -136,7 +138,8 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
     let now = spec.clock.now();
     // Returns whether the first segment must still be rewritten.
     let erase = move |log: &mut Log| {
-        // A folder that the order has spared needs the log's segments.
+        // A folder that still exists has records that were deleted after the order. Restoring them
+        // needs the log's segments, so leave the log alone.
         if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
             return Ok(false);
         }
@@ -149,6 +152,8 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
     };
     let needs_rewrite = replica.with_log_blocking(erase).await??;
     if needs_rewrite {
+        // The log starts inside its first segment. The cleaner's code rewrites that segment without
+        // the records before the start.
         let spec = spec.clone();
         let replica = replica.clone();
         let wanted = Arc::new(AtomicBool::new(true));
@@ -204,7 +209,7 @@ pub(super) fn find_traces(
     let kept =
         disk.list(dir.path())?.into_iter().filter(|entry| entry.name.starts_with(journal::KEPT));
     traces.extend(kept.map(|entry| dir.path().join(entry.name).display().to_string()));
-    // A power failure must not bring back what was found missing.
+    // Sync the directory, so that a power failure cannot bring back files that were found erased.
     disk.fsync_dir(dir.path())?;
     Ok(traces)
 }

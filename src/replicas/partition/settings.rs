@@ -88,7 +88,8 @@ impl ReplicaSettings {
         now: Millis,
     ) -> records::Options<'a> {
         let config = &self.config;
-        // The limits on unpacked sizes guard against decompression bombs.
+        // The limits on unpacked sizes guard against decompression bombs. Unless the topic sets
+        // `max.decompressed.message.bytes`, a record may unpack to a multiple of `max.message.bytes`.
         let max_record_bytes = match config.max_decompressed_message_bytes {
             DECOMPRESSED_DEFAULT => scaled_bytes(config.max_message_bytes, RECORD_RATIO_MAX),
             chosen => scaled_bytes(chosen, 1),
@@ -210,7 +211,8 @@ fn unsigned(value: i32) -> u32 {
 /// Extracts the settings that the log needs from a topic's configuration.
 fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
     let (local_retention_ms, local_retention_bytes) = config.local_retention();
-    // A broker's default may make a tiered topic compacted. Its remote segments stay readable.
+    // Compacted topics are not uploaded. A tiered topic can become compacted through a broker's
+    // default, and its remote segments stay readable then.
     let is_copying = !config.remote.copy_disable && !config.compact;
     let tier = TierSettings {
         is_copying,

@@ -31,6 +31,7 @@ impl PartitionManager {
         let open = self.open_callback();
         let closed = self.closed_callback();
         for replica in &replicas {
+            // There is a ticket only if a deleted replica of the same name is not removed yet.
             let ticket = self.spec.names.lock().join_if_taken(&replica.name);
             let spec = PartitionSpec {
                 replica: replica.clone(),
@@ -44,7 +45,7 @@ impl PartitionManager {
                 clock: self.spec.clock.clone(),
             };
             let child = child(spec, &self.spec.writers);
-            // A replica with a ticket must wait for a deleted one of the same name.
+            // With a ticket, the actor starts only when that deleted replica is out of the way.
             match ticket {
                 None => supervisor.do_send(AddChild(child)),
                 Some(ticket) => {
@@ -58,6 +59,7 @@ impl PartitionManager {
                 table.insert(replica.clone());
             }
         });
+        // Continue the moves between log directories that an earlier process has begun.
         self.resume_moves(&replicas);
         self.started.extend(replicas);
     }
@@ -131,6 +133,7 @@ fn open_log(
     // leader epochs may rightly be ahead of the current metadata.
     let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
     if !is_abandoned {
+        // Refuses a log whose leader epochs are ahead of the metadata: they would be used twice.
         check_epoch(logs, replica)?;
     }
 
@@ -140,7 +143,7 @@ fn open_log(
         |view, settings| logs.open_log(replica.log_dir(), view, settings, replica.owner(), now);
     let mut log = match open(view.clone(), settings.clone()) {
         Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
-            // The directory belongs to a deleted topic of the same name.
+            // The directory belongs to a deleted topic of the same name. Rename it, and try again.
             undo.make_way(replica)?;
             open(view, settings)?
         }
@@ -148,8 +151,10 @@ fn open_log(
     };
 
     if let Some(note) = &restored {
-        // The restored log's start counts as ordered by a command, so that followers adopt it.
+        // This deletes nothing. It marks the restored log's start as ordered by a command, so that
+        // followers adopt it.
         log.delete_records(log.log_start_offset())?;
+        // On the leader, this cuts the log at the note's end and ends its open transactions.
         logs.finish_restored(
             (replica.log_dir(), &mut log),
             note,
@@ -159,12 +164,15 @@ fn open_log(
         )?;
     }
     if is_abandoned {
+        // Set aside the records of leader epochs that the current metadata has not reached.
         leave_history(replica, &mut log, now)?;
     }
     if replica.is_alone() {
-        // No other replica could fill a gap.
+        // A crash may have left a gap in the log. No other replica could fill it.
         log.accept_gap();
     } else if is_first_opening && !is_adopted {
+        // If a crash has taken the last batches of a closed segment, end the log there, and set the
+        // later records aside. Otherwise the replica could be elected with its gap.
         cut_at_lost_tail(replica, &mut log, now)?;
     }
 
@@ -172,6 +180,7 @@ fn open_log(
     if lacks_notes {
         super::undo::note_loss(logs, replica, &log.dir(), now);
     }
+    // List the folders beside the log, including those that were just made.
     logs.note_folders(replica.log_dir(), &replica.name);
     Ok(log)
 }

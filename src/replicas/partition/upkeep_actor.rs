@@ -123,6 +123,7 @@ impl Upkeep {
         }
         self.begin_round(now, ctx);
 
+        // Sleep until the next task, or until deleted files are due for removal.
         let next_removal = self.removals.values().copied().min().unwrap_or(Millis::MAX);
         let next_task_ms = self.schedule.next().saturating_sub(monotonic);
         let wait_ms = next_removal.saturating_sub(now).min(next_task_ms).clamp(1, SLEEP_MAX_MS);
@@ -208,6 +209,7 @@ impl Upkeep {
         let due: BTreeSet<_> =
             self.removals.iter().filter(|(_, time)| **time <= now).map(|(id, _)| *id).collect();
         self.removals.retain(|id, _| !due.contains(id));
+        // Together with retention, look for the directories of deleted partitions.
         if tasks.contains(&Task::Retention) {
             for log_dir in 0..self.spec.logs.dirs().len() {
                 self.find_deleted_dirs(log_dir, ctx);
@@ -222,6 +224,7 @@ impl Upkeep {
         }
         self.watch.detail(format!("last: {}", names.join(", ")));
 
+        // The round returns when each log has further files to remove.
         let full = self.full_dirs();
         let round =
             Round { spec: self.spec.clone(), tasks, full, due, removals: RefCell::default() };
@@ -306,7 +309,8 @@ impl Round {
             if index % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            // A log that is not open is only opened if it has records.
+            // A log that is not open is opened only if files of it are due for removal, or if it has
+            // records to which retention or encryption applies.
             let is_needed = self.due.contains(&replica.id) || replica.open_view().is_some();
             if !is_needed && !self.must_open(replica).await {
                 continue;
@@ -314,7 +318,8 @@ impl Round {
 
             let round = self.clone();
             let maintained = replica.clone();
-            // The upkeep task finishes even after a timeout: the log hands out each file for removal only once.
+            // The work runs as a task of its own, which goes on after a timeout. The log hands out
+            // each file for removal only once, so cancelled work would leave files behind.
             let maintenance = replica.device().unless_stuck(async move {
                 let result = task::spawn(async move { round.maintain(&maintained).await }).await;
                 result.unwrap_or(Err(ErrorCode::UnknownServerError))
@@ -324,7 +329,7 @@ impl Round {
             match tokio::time::timeout(TIME_LIMIT, maintenance).await {
                 // Success, or a stuck disk, which has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
-                // A full directory gets upkeep every second, and a log that does not open was already reported.
+                // A full directory gets upkeep every second, so its failures would flood the log.
                 Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
                 Ok(Ok(Err(code))) => {
                     tracing::warn!(partition = %replica.name, %code, "log maintenance failed");
@@ -375,6 +380,7 @@ impl Round {
         let tasks = self.tasks.clone();
         let needs_room = self.full.contains(&replica.log_dir());
         if replica.is_diskless() && tasks.contains(&Task::Retention) {
+            // A diskless log has only references. Retention needs the sizes of the real batches.
             measure_segments(replica).await?;
         }
 
@@ -421,7 +427,8 @@ impl Round {
                 flush(replica.clone(), task, metrics, clock).await
             }
             Ok(None) => Ok(()),
-            // Rewrite the unsynced files now; the next upkeep pass syncs them.
+            // An earlier sync has failed on a full disk, and the kernel may have dropped its data. So
+            // write the unsynced files again. The next round syncs them.
             Err(error) if error.is_shortage() => replica.exchange_log(rewrite_unsynced()).await,
             Err(error) => {
                 tracing::error!(partition = %replica.name, %error, "the log cannot be synced");
@@ -512,6 +519,7 @@ fn maintain_log(
         log.expire_producers(as_of);
     }
 
+    // The maintenance of an encrypted log's data keys goes with the retention check.
     let keys = if tasks.contains(&Task::Retention) { log.prepare_keys() } else { Ok(None) };
     // The files of deleted segments whose delay has passed; on a full disk, all of them.
     let remove = log.take_due(if needs_room { Millis::MAX } else { now });

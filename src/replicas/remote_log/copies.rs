@@ -127,10 +127,12 @@ impl RemoteSegments {
             .map(|(segment, _)| segment)
     }
 
-    /// Returns the finished remote segment after which a follower begins, if it wants the leader's
-    /// records from `wanted.start_offset` on, which has the epoch `wanted.epoch`. The record before
-    /// has the leader epoch `epoch_before`. The wanted epoch ends at `epoch_end` in the leader's
-    /// log.
+    /// Chooses a finished remote segment for a follower that skips the records in remote storage.
+    /// The follower's log will begin after that segment.
+    ///
+    /// `wanted` is the first offset that the follower wants from the leader, with its leader epoch.
+    /// The record before it has the epoch `epoch_before`. The wanted epoch ends at `epoch_end` in
+    /// the leader's log.
     ///
     /// After an unclean election a remote segment may continue with records that the leader lacks.
     /// A follower that begins after it is truncated, and must begin again. So the order of
@@ -164,6 +166,7 @@ impl RemoteSegments {
             })
         };
 
+        // The third choice. It is also tried first among the candidates for the second.
         let furthest = self
             .find(last, epoch_before)
             .filter(may_agree)

@@ -77,6 +77,7 @@ fn correct_by_markers(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn
                     producer_id,
                     first_offset,
                     last_offset: offset,
+                    // Unknown here. Only the search of the indexes uses it, and that is over.
                     last_stable_offset: 0,
                 };
                 by_marker_offset.insert(offset, entry);
@@ -117,6 +118,7 @@ impl Remote {
         let mut aborted = Vec::new();
         // All markers below this offset are known. The first batch may begin before the log does.
         let mut next = fetched.from.max(from);
+        // If all transactions of the batches end within them (`are_ended`), no later marker matters.
         while !fetched.are_ended || next < fetched.to {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();

@@ -98,8 +98,10 @@ impl Remote {
     /// matches the log's leader epochs. If there is none, the error tells the reader whether the
     /// records are gone or it should try again.
     fn piece(&self, offset: Offset) -> Result<Piece, Error> {
-        // Read before the epochs: they are complete once the highest remote offset is known.
+        // The highest remote offset is known only once the remote log metadata is loaded, and the
+        // log's leader epochs are complete from then on. So check this before reading the epochs.
         let is_metadata_loaded = self.view.highest_remote_offset().is_some();
+        // The partition's remote segments.
         let segments = self.copies()?;
         let epochs = self.view.epochs();
         match segments.at(offset, &epochs) {

@@ -225,6 +225,7 @@ impl Readers {
             tier.metrics.tiering.fetch_throttled(throttle_ms, tier.clock.monotonic());
             return Err(throttle_ms);
         }
+        // Take a place in the queue, unless `remote.log.reader.max.pending.tasks` reads wait already.
         let admitted = self.admit(tier).ok_or(FULL_MS)?;
 
         // Reserve memory for the result, and register the read so that later requests find it.
@@ -239,6 +240,7 @@ impl Readers {
             return Err(FULL_MS);
         }
         state.reserved_bytes += reserved_bytes;
+        // The number tells this read from a later one with the same key.
         state.next_number += 1;
         let number = state.next_number;
         state.reads.insert(key, (number, outcome.clone()));

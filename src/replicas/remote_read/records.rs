@@ -92,6 +92,7 @@ impl Remote {
         max_bytes: usize,
     ) -> Result<Bytes, Error> {
         while from < up_to {
+            // A piece is the part of a remote segment that belongs to this log's history.
             let piece = self.piece(from)?;
             let bytes = self.batches_in(&piece, (from, up_to), max_bytes).await?;
             if !bytes.is_empty() {
@@ -112,8 +113,8 @@ impl Remote {
                 })
                 .await;
             }
-            // The local log of a diskless topic only refers to shared objects. Read those only if
-            // no remote segment has the offset, since they may be gone otherwise.
+            // The local log of a diskless topic only refers to shared objects, which may be deleted
+            // once a remote segment has their records. So read them only if none has the offset.
             if self.piece(from).is_err() {
                 return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
             }
@@ -147,12 +148,16 @@ impl Remote {
         (from, up_to): (Offset, Offset),
         max_bytes: usize,
     ) -> Result<Bytes, Error> {
+        // The wanted batch begins at the byte `wanted_position`. The check may have to begin a batch
+        // earlier, at `position`. No batch from there on may begin before the offset `lowest`.
         let Span { position, lowest, wanted_position, wanted_size } =
             self.locate(piece, from).await?;
         // The bytes before the wanted batch, which are only checked.
         let skipped = usize::try_from(wanted_position - position).unwrap_or(usize::MAX);
         let bytes_to_segment_end =
             usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX);
+        // Read one header more than needed. No checksum covers a batch's base offset, so the next
+        // header may have to confirm it.
         let len = skipped
             .saturating_add(max_bytes.max(wanted_size) + BatchHeader::SIZE)
             .min(bytes_to_segment_end);
@@ -163,6 +168,7 @@ impl Remote {
             return Err(piece.damaged("it is cut short"));
         }
         let end = position + len as u64;
+        // Near the end of this segment, begin to download the next one.
         if end + PREFETCH_NEXT_BYTES >= piece.size {
             self.prefetch(piece.until);
         }
@@ -185,6 +191,7 @@ impl Remote {
             let intact = bytes.slice(skipped..checked.len);
             let at_least_one_batch = true;
             let len = fitting_len(&intact, up_to, max_bytes, at_least_one_batch);
+            // A slice saves a copy, but keeps all of `bytes` in memory. It must use 7/8 of them.
             let uses_most_bytes = len >= bytes.len() / 8 * 7;
             if parts.len() > 1 && uses_most_bytes {
                 // Joining the downloaded chunks has already copied the bytes, so a slice pins no cache chunk.
@@ -237,8 +244,11 @@ impl Remote {
     /// Walks over the batch headers from the byte `position` on, up to the first batch that ends at
     /// the offset `from` or later. Returns the bytes that must be checked to read that batch.
     async fn walk(&self, piece: &Piece, mut position: u64, from: Offset) -> Result<Span, Error> {
+        // A header that claims a batch larger than `size_max` counts as damaged.
         let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
         let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
+        // The batch before the current one. It is checked too if there is a gap between their
+        // offsets, since damage in its header could hide records.
         let mut before: Option<Place> = None;
 
         // Download a few kilobytes at a time, and hop from header to header within them.

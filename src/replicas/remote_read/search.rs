@@ -71,13 +71,16 @@ impl Remote {
         next: &mut Offset,
     ) -> Result<Option<TimedOffset>, Error> {
         let local_start = self.view.local_start_offset();
-        // Until the highest remote offset is known, old epochs may be missing, and a search would skip their segments.
+        // The highest remote offset is unknown until the remote log metadata is loaded. The log may
+        // lack old leader epochs until then, and a search would skip their segments.
         if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
             return Err(not_ready());
         }
 
         let segments = self.copies()?;
         let epochs = self.view.epochs();
+        // `chain` yields the remote segments that match the log's leader epochs, in offset order. A
+        // piece is the part of such a segment that belongs to this log's history.
         let found = segments
             .chain(*next, &epochs)
             .take_while(|(_, offsets)| offsets.start < local_start)
@@ -106,6 +109,7 @@ impl Remote {
             }
             from = next_offset;
         }
+        // Always advance, so that the caller's loop ends.
         *next = piece.until.max(*next + 1);
         Ok(None)
     }

@@ -15,9 +15,11 @@ use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 /// How long a replica looks for more damage, at most. Meanwhile it fetches no new records, and others may fail.
 const SEARCH_MAX_MS: Millis = 60_000;
 
-/// The base offsets of the damaged segments. Scans, outside the partition's actor, the records that nobody has read
-/// since the node started: the replica should not have to leave the in-sync set again for the next damage. Damage that
-/// the scan does not reach in time is found by a reader or the next scan.
+/// Scans the log for damaged segments before a repair, and returns their base offsets. If all
+/// damage is repaired at once, the replica need not leave the in-sync set again for the next.
+///
+/// The scan runs outside the partition's actor, and covers the records that nobody has read since
+/// the node started. Damage that it does not reach in time is found by a reader or the next scan.
 pub(super) async fn find_damage(
     clock: &Clock,
     replica: &Arc<Replica>,
@@ -57,10 +59,12 @@ pub(super) fn take_damage(
     errors: u32,
     now: Millis,
 ) -> Result<(), Failure> {
+    // Ask which remedy is due. This fails while the replica is still leaving the in-sync set: it
+    // must not fetch then, or the leader would take it back at once.
     let mut method = replica.take_damage().map_err(Failure::Refused)?;
     if let Some(RepairMethod::Repair(offset)) = method {
-        // No scan has run: the replica left the in-sync set only a moment ago. The next attempt scans, and may wait for
-        // the disk.
+        // Without a scan, fail this attempt: the replica left the in-sync set only a moment ago.
+        // The next attempt scans first, and runs where it may wait for the disk.
         let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
         // `Ok(true)` means that the repair is under way, or has nothing left to do.
         let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);

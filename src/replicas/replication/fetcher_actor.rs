@@ -175,10 +175,12 @@ impl Fetching {
     async fn run(mut self) {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
-        // Reuse one timer: one per request would cost a system call. It is only moved later after it has fired.
+        // Reuse one timer, since one per request would cost a system call. It is moved to an earlier
+        // deadline at once, but to a later one only after it has fired.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_at = None;
-        // A task for each append would cost more than the append.
+        // Appends are polled in this loop, since a task for each would cost more than the append.
+        // All other jobs are tasks in `self.working`.
         let mut appending = FuturesUnordered::new();
 
         loop {
@@ -210,7 +212,9 @@ impl Fetching {
             }
             self.ask_leader();
             let now = self.now();
+            // Do not wait for jobs on a stuck disk. `recount` is when to check for those again.
             let recount = self.discount_stuck(now);
+            // Connect or fetch, if that is due. Then update the metrics.
             self.link.proceed(&mut self.machine, now);
             self.report(now);
 
@@ -242,6 +246,7 @@ impl Fetching {
                         self.on_done(Ok(done), now);
                     }
                 }
+                // The link has connected, got a response, or ended its backoff.
                 step = self.link.step() => {
                     let now = self.now();
                     let has_leader_answered = self.link.stepped(step, &mut self.machine, now);
@@ -313,12 +318,14 @@ impl Fetching {
                 self.machine.done(id, epoch, result, pause, now);
             }
             Ok(Done::Ranges(ranges)) => {
+                // After `OFFSET_OUT_OF_RANGE`, the leader has said where its logs begin and end.
                 for (id, epoch, range) in ranges {
                     self.machine.ranged(id, epoch, range, now);
                 }
             }
             Ok(Done::Targets(targets)) => {
-                // The leader has said where to continue. Next, remote storage must be asked.
+                // After `OFFSET_MOVED_TO_TIERED_STORAGE`, the leader has said where to continue.
+                // Next, remote storage must be asked for the log's state at that offset.
                 for (moved, target) in targets {
                     let spec = self.spec.clone();
                     self.working.spawn_local(async move {
@@ -327,6 +334,7 @@ impl Fetching {
                     });
                 }
             }
+            // Remote storage has answered, and the partition's log can begin there.
             Ok(Done::Resumed(moved, task)) => self.machine.resume(&moved, task, now),
             // Propagate a subtask's panic to the fetcher actor. Nothing else ends a subtask early.
             Err(error) => {
@@ -361,9 +369,10 @@ async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) ->
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
         return Done::Job { id, epoch, result, pause: 0 };
     };
-    // `Task::Locate` asks a log for its position, and precedes the first fetch. It fails if the
-    // master key of an encrypted topic is missing. Otherwise a follower of an idle partition would
-    // join the in-sync set, and might then lead.
+    // A replica that cannot serve must not fetch, or it would join the in-sync set and might lead.
+    // That is so if its disk hangs or has only just recovered (`stays_away`), or if the master key
+    // of its encrypted topic is missing. The key is checked in `Task::Locate`, which asks a log for
+    // its position before the first fetch, since an idle partition has no append that would fail.
     let lacks_key = matches!(task, Task::Locate) && replica.missing_key(&spec.logs).is_some();
     if replica.stays_away() || lacks_key {
         let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
@@ -384,8 +393,9 @@ async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) ->
     let pause = match (bytes, &result) {
         (Some(bytes), Ok(position)) => {
             counts.appended(bytes);
-            // Only a replica that is catching up is throttled. Its high watermark is at its log
-            // end, since the leader's is beyond that. That of an in-sync replica is within its log.
+            // Only a replica that is catching up is throttled. A follower takes the leader's high
+            // watermark only as far as its own log reaches. So one that lags has it at its log end,
+            // whereas one in sync has just appended records that are not committed yet.
             let is_behind = bytes == 0 || position.high_watermark >= position.end;
             if is_behind { pause_after(&spec, &replica, bytes) } else { 0 }
         }
@@ -447,7 +457,8 @@ async fn change_log(
     } else {
         None
     };
-    // Records that are cut expire by this time, so it must not come from a clock that is behind.
+    // Records that are truncated or deleted are kept for a while, counted from this time. So it must
+    // not come from a clock that is behind, which `stamp` corrects by the other nodes' clocks.
     let now = if task.truncates() || task.deletes() {
         spec.table.deletions().stamp(&spec.clock)
     } else {
@@ -476,6 +487,7 @@ async fn change_log(
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
         if matches!(task, Task::Locate) {
+            // Start the repair of any damage that readers have reported.
             take_damage(&replica_in_actor, log, damaged.as_deref(), errors, now)?;
         } else if log.repair_offset().is_some() && !replica_in_actor.is_under_repair() {
             // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
@@ -508,8 +520,8 @@ async fn change_log(
         sync.finish(replica, now).await.map_err(|error| report_failure(replica, &error, errors))?;
     }
     if has_deleted {
-        // The next fetch reports the new start, and the leader may then answer DeleteRecords. On a full disk the
-        // replica must go on all the same.
+        // Store the new log start durably, since the next fetch reports it, and the leader may then
+        // answer DeleteRecords. An error is ignored: on a full disk the replica must go on.
         let _ = Box::pin(replica.store_start(&spec.logs)).await;
     }
     Ok(position)
@@ -526,8 +538,8 @@ fn report_failure(replica: &Replica, error: &Error, errors: u32) -> Failure {
     Failure::Refused(error.code())
 }
 
-/// Does a task on the log, and passes its side effects on: the end of a repair and a failed write
-/// to the replica, and a truncation to the log directory.
+/// Runs a task on the log, and reports its side effects. The replica is told of the end of a repair
+/// and of a failed write. The log directory is told of a truncation, to correct its checkpoints.
 fn carry_out(
     replica: &Replica,
     logs: &LogManager,
@@ -540,11 +552,14 @@ fn carry_out(
     let repairs = log.repair_offset().is_some();
     let truncates = task.truncates() && !repairs;
     let committed = log.view().high_watermark();
-    // `Locate` comes first and after each error, when the log directory may not know of the last truncation.
+    // `Locate` is the first task, and follows each error. The update of the checkpoints after an
+    // earlier truncation may have been what failed, so it is repeated then.
     let is_first = matches!(task, Task::Locate);
     let start = log.log_start_offset();
 
     let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
+        // A damaged batch prevents the truncation. Truncate further back, or, if this replica may
+        // still be elected, have it leave the in-sync set first.
         Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),
         done => done,
     };

@@ -78,8 +78,9 @@ fn last_epoch(log: &Log, end: Offset) -> LeaderEpoch {
     batch.map_or(NONE, |batch| batch.header().partition_leader_epoch)
 }
 
-/// Does one task for the leader of `leader_epoch`, and returns the log's new position. With
-/// `flush.messages=1` the caller makes the records durable.
+/// Does one task that follows from an answer of the leader of `leader_epoch`, and returns the log's
+/// new position: its end and last epoch, from which the next fetch starts. With `flush.messages=1`
+/// the caller makes the records durable.
 ///
 /// # Errors
 /// Those of the log, and `UNKNOWN_SERVER_ERROR` for a task without effect.
@@ -90,18 +91,21 @@ pub(crate) fn carry_out(
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
-    // A replica that has lost its oldest records, and may not be elected, asks the leader for them.
+    // A replica that has lost its oldest records asks the leader for them. It may have to empty its
+    // log for that, so it asks only if it cannot be elected (`is_complete` is false).
     let lacks_oldest_records = !history.is_complete && log.view().missing_start().is_some();
     log.ask_for_start(leader_epoch, lacks_oldest_records);
     let before = position(log);
+    // The leader's log start offset, as the task reports it.
     let start = LeaderStart::from_task(&task, history, now);
 
-    // While the log asks for its missing start, or is being repaired, the answer is only about
-    // that.
+    // The log has asked for its missing oldest records, and this is the answer. If the leader has
+    // any of them, `settle` empties the log, so that it is copied anew.
     if log.asked_start().is_some() && matches!(task, Task::Append { .. } | Task::Realign(_)) {
         start.settle(log)?;
         return Ok(position(log));
     }
+    // While a damaged segment is being repaired, fetches ask for its records, not for new ones.
     if log.repair_offset().is_some() && !matches!(task, Task::Locate) {
         if let Err(error) = repair(log, task, &before, start) {
             log.stop_repair();
@@ -126,7 +130,8 @@ pub(crate) fn carry_out(
             if (before.end, before.epoch) == (after.end, after.epoch) {
                 return follow(log, &before, &records, leader, leader_epoch, start);
             }
-            // The fetcher that had the partition before may have appended.
+            // The log has moved on: the fetcher that had the partition before may have appended. Drop
+            // the records, and take over only the leader's high watermark and log start.
             sync_if_due(log, now)?;
             adopt(log, leader, start)?;
         }
@@ -138,7 +143,7 @@ pub(crate) fn carry_out(
         }
         // The fetch offset was out of the leader's range.
         Task::Realign(_) => realign(log, before.end, start, leader_epoch)?,
-        // The log has changed since remote storage was asked.
+        // The log has changed since remote storage was asked, so the answer is void.
         Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
         // The leader has the next records only in remote storage: begin after a remote segment.
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
@@ -165,23 +170,29 @@ fn follow(
         }
         // A gap from a crash is cut first, below. The comparison follows with a later fetch.
         Some(_) => {}
+        // There is nothing to compare. Remove the mark of an abandoned history, if there is one.
         None => log.trust()?,
     }
 
-    // Remove the records that cannot be trusted, before anything is appended to them.
+    // Remove the records that cannot be trusted, before anything is appended to them. A log is
+    // "doubtful" if it has records after its position that may be damaged, or follow a gap from a
+    // crash. They were kept only until a leader has answered.
     if before.is_doubtful {
         cut_doubtful(log, before, history, now)?;
     }
+    // This log has uncommitted records and ends where the leader's begins, so the leader has deleted
+    // the epochs that would show a difference. Empty the log, unless this replica may be elected.
     if !history.is_complete && cannot_be_compared(log, leader, leader_epoch) {
         start.restart(log)?;
     }
+    // Compaction on the leader can hide that this log's uncommitted records differ from its own.
     if has_unproven_tail(log, records, leader, leader_epoch, history) {
         return cut_unproven_tail(log, history, now);
     }
 
     if !records.is_empty() {
-        // Offsets that the leader's records skip may have had a tombstone that this log still
-        // needs.
+        // The leader's records may skip offsets, where compaction may have removed a tombstone for
+        // a key that this log still has. The key would then stay for ever, so fetch the log again.
         let gap = gap_in(log, records, leader, leader_epoch, history, now);
         if let Some(gap) = gap
             && log.size() > 0
@@ -190,7 +201,8 @@ fn follow(
             return fetch_again(log, from, history, now);
         }
 
-        // Store what this log will lack: the tombstones that the leader has removed already.
+        // The leader has removed some tombstones already, so this log will lack them too. Store from
+        // which offset on it has all of them.
         let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
         log.before_copying(
             complete_from,
@@ -228,14 +240,14 @@ fn confirm(
                 log.trust()?;
                 return Ok(position(log));
             }
-            // Two leaders have used the epoch.
+            // Two leaders have used the epoch, so none of its records can be trusted.
             if let Some(entry) =
                 log.view().epochs().entries().iter().find(|entry| entry.epoch == epoch)
             {
                 cut_from = cut_from.min(entry.start_offset);
             }
         }
-        // The response had no room for this partition.
+        // The leader has records there, but its response had no room for them. Ask again.
         None if leader.high_watermark > last.base_offset => return Ok(position(log)),
         // The leader has a batch of another epoch there, or none at all.
         _ => {}
@@ -287,10 +299,13 @@ fn cannot_be_compared(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoc
 /// Whether the uncommitted records at the end of this log may differ from the leader's, though the
 /// leader has found no difference by their epochs. `records` are the leader's next ones.
 ///
-/// A leader that has replicated a compacted log, or recovered one, takes the start of each epoch from the first batch
-/// that compaction has left. That is too late, so the previous epoch seems to include records that it never had.
-/// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
-/// A topic whose compaction was switched off is recognized by the offsets that the leader's records skip.
+/// A leader that has replicated or recovered a compacted log takes the start of each epoch from the
+/// first batch that compaction has left. That start is too late, so the previous epoch seems to
+/// include offsets that it never had, and a follower's divergent records there go unnoticed.
+///
+/// Compaction removes only committed records. So this concerns only a follower that lacks committed
+/// records, and cannot be elected. A topic whose compaction was switched off is recognized by the
+/// offsets that the leader's records skip.
 fn has_unproven_tail(
     log: &Log,
     records: &Bytes,
@@ -311,9 +326,9 @@ fn has_unproven_tail(
 
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
     // A follower lacks committed records if it ends below the leader's high watermark. But a leader
-    // that has just started has an old one. So the follower is also safe to cut if it stays out of
-    // sync because it has not reached the leader's epoch. That counts only for the first answer in
-    // the epoch: later ones would cut the same records for ever.
+    // that has just started has an outdated high watermark. So it is also safe to cut a follower
+    // that is out of sync and must stay so, because it has not reached the leader's epoch. That
+    // counts only for the first answer in the epoch: later ones would cut the same records for ever.
     let is_before_leader = next_epoch < leader_epoch && !history.is_mirrored;
     let stays_out =
         !history.is_complete && is_before_leader && log.followed_epoch() != leader_epoch;
@@ -357,14 +372,19 @@ fn gap_in(
     Some(Gap {
         end,
         gaps_end,
+        // Tombstones before this offset do not matter: the follower has no record that they remove.
         compacted_to: log.view().compacted_to(),
+        // A transaction from an earlier leader that is open here. Its marker may be in the gap.
         open_before_leader: log.open_before_leader(leader_epoch),
+        // The leader has all tombstones and markers from this offset on. `is_stored` says whether it
+        // remembers that offset across restarts.
         complete_from: leader.complete_from,
         is_stored: leader
             .removals
             .is_some_and(|removals| log.settings().compact || removals.compacted_to > 0),
         high_watermark: leader.high_watermark,
         copied_ms: first_copy.map(|(_, began)| now - began),
+        // The greatest age that a record in the gap can have.
         age_ms: log.age_of_next(now),
         delete_retention_ms: log.settings().delete_retention_ms,
     })
@@ -403,6 +423,7 @@ fn fetch_again(
 fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> Result<(), Error> {
     match task {
         Task::Append { after, records, leader } => {
+            // Take over the leader's log start offset.
             start.adopt(log)?;
             if (after.end, after.epoch) == (before.end, before.epoch) {
                 log.continue_repair(&records, leader.high_watermark, start.now)
@@ -411,7 +432,8 @@ fn repair(log: &mut Log, task: Task, before: &Position, start: LeaderStart) -> R
                 Ok(())
             }
         }
-        // The leader may have deleted the records that the repair needs next.
+        // The fetch was out of range: the leader may have deleted the records that the repair needs
+        // next. Adopting the leader's log start must then move the repair forward.
         Task::Realign(_) => {
             start.adopt(log)?;
             if position(log).end > before.end {

@@ -190,15 +190,18 @@ impl Link {
 
     /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
     pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
+        // A stream ends if a partition needs more than appends, if the connection is unusable, or
+        // if the round trip is no longer long.
         self.end_unfit_stream(machine, now);
-        // A new partition must not wait long for a request that does not include it. So give that
-        // request up, with its connection.
+        // The leader may hold the current request for long. A new partition must not wait for that,
+        // so give the request up, with its connection. `overtaken` counts how often in a row.
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.overtaken += 1;
             self.disconnect(machine);
         }
 
-        // A stream sends its next request when that is due. Otherwise the link must be idle.
+        // A stream sends its next request when that is due. Without a stream, wait while an
+        // operation is pending (`stepping`), or the leader's address is unknown.
         let waits = if machine.streams() {
             self.deadline(machine).is_none_or(|due| now < due)
         } else {
@@ -236,7 +239,8 @@ impl Link {
     ) -> Result<(), ClientError> {
         let broker_epoch = (self.broker_epoch)();
         if broker_epoch < 0 {
-            // Without a broker epoch, the leader could not tell this incarnation of the broker from an earlier one.
+            // The broker is not registered yet. Without a broker epoch, the leader could not tell
+            // this incarnation of the broker from an earlier one.
             self.give_up(machine);
             self.back_off(REGISTRATION_MS);
             return Ok(());
@@ -245,7 +249,9 @@ impl Link {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let mut wait_ms = Millis::from(self.follower.max_wait_ms);
         if !machine.streams() {
+            // Shorten the leader's wait if a partition that is not in this request is ready soon.
             wait_ms = machine.time_limit_ms(wait_ms, now);
+            // `pace` measures the round trip, and chooses the kind of request from it.
             match self.pace.next(self.stream_min_ms(), machine.partition_count(), now) {
                 Next::Fetch => {}
                 Next::Probe => wait_ms = 0,
@@ -263,7 +269,8 @@ impl Link {
         let answer = connection.start(&request, version)?;
         let answered: Stepping = Box::pin(async move { Step::Answered(answer.wait().await) });
         self.pace.asked(now);
-        // Responses come in order, so the link waits only for the oldest request.
+        // Responses come in order, so the link waits only for the oldest request (`stepping`). The
+        // later ones of a stream queue in `behind`.
         if self.stepping.is_some() {
             self.behind.push_back((answered, now));
         } else {
@@ -334,6 +341,7 @@ impl Link {
         (self.stepping, self.asked_at) = self.behind.pop_front().unzip();
 
         match step {
+            // The backoff has ended.
             Step::Rested => {}
             Step::Connected(Ok(connection)) => self.connection = Some(connection),
             Step::Connected(Err(error)) => self.failed(&error.to_string()),

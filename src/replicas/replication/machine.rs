@@ -12,6 +12,9 @@
 //!               ╰── Delayed ◀── any error ─┤
 //!                                          ╰─ FENCED_LEADER_EPOCH ──▶ Outdated, until the metadata is newer
 //! ```
+//! `Writing` is `Busy` with an append. A *round* is the number of a fetch request. Over a long round
+//! trip the fetcher *streams*: it sends further requests before the earlier ones are answered.
+//!
 //!
 //! # What must stay true
 //!
@@ -177,11 +180,12 @@ impl Machine {
         self.partitions.insert(id, partition);
     }
 
-    /// Changes the phase of a partition, and everything that is counted by phases.
+    /// Changes the phase of a partition, and updates the counters and sets that the machine keeps
+    /// for each phase.
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        // A stream, in which requests do not wait for responses, needs all partitions in each
-        // request.
+        // A stream needs all partitions in each request, so one that has to wait ends it.
+        // `stop_reason.note` records the reason if its condition is true.
         let waits = matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
         self.stop_reason.note(waits, "a partition waits");
         self.has_new |= partition.is_new && phase == Phase::Ready;
@@ -216,10 +220,12 @@ impl Machine {
             }
             Phase::Moved | Phase::Outdated => {}
         }
+        // The next request must reconsider this partition.
         self.changed.insert(id);
     }
 
-    /// Checks, in debug builds, that all that is counted by phases agrees with the partitions.
+    /// Checks, in debug builds, that the counters and sets that the machine keeps for each phase
+    /// agree with the phases of the partitions.
     fn assert_invariants(&self) {
         if !cfg!(debug_assertions) {
             return;
@@ -244,6 +250,7 @@ impl Machine {
             }
         }
 
+        // The next request waits a moment for the jobs that began since the last one.
         let awaited = rounds.iter().filter(|round| **round == self.round).count();
         assert_eq!((self.busy, self.awaited, self.ready), (rounds.len(), awaited, ready));
         assert_eq!((&self.writing, &self.delayed), (&writing, &delayed));
@@ -397,6 +404,7 @@ impl Machine {
     pub(crate) fn request(&mut self) -> Outline {
         self.assert_invariants();
         // This request leaves without the partitions that are still busy, so stop waiting for them.
+        // `late_since` limits how long the leader may hold requests while they are left out.
         if self.awaited > 0 {
             self.awaited = 0;
             self.late_since = self.busy_since;
@@ -428,6 +436,7 @@ impl Machine {
                 partitions.get(&id).filter(|partition| streams || partition.phase == Phase::Ready);
             (id, partition.map(Partition::asked))
         }));
+        // A stream advances its session now, since its next request does not wait for the response.
         self.stream_requested();
         outline
     }
@@ -449,7 +458,8 @@ impl Machine {
     ) -> Result<(), ErrorCode> {
         if let Some(code) = parse_error(response.error_code) {
             self.stop_reason.note(true, "a fetch has failed");
-            // The session of a broken stream may still exist, and the next request must end it.
+            // The session of a broken stream may still exist at the leader, whatever the error. So
+            // hide the code, and the next request ends that session.
             self.session.failed(if self.streams() { None } else { Some(code) });
             return Err(code);
         }
@@ -458,6 +468,7 @@ impl Machine {
         if !self.streams() {
             self.session.answered(response.session_id);
         }
+        // The next request waits a moment, from now on, for the jobs that this response starts.
         self.busy_since = now;
         for topic in response.responses {
             let Some(topic_id) = self.topic_id(&topic) else { continue };
@@ -503,10 +514,12 @@ impl Machine {
             None => {}
             Some(ErrorCode::FencedLeaderEpoch) => return self.enter(id, Phase::Outdated),
             Some(ErrorCode::OffsetOutOfRange) => {
+                // The partition waits while the fetcher asks the leader for its first and last offset.
                 self.enter_busy(id, Phase::Busy, now);
                 return self.out_of_range.push(id);
             }
             Some(ErrorCode::OffsetMovedToTieredStorage) => {
+                // The fetcher asks the leader and remote storage where the partition continues.
                 let followed = partition.followed.clone();
                 let position = partition.position;
                 self.moved.push(Moved { id, followed, position, errors: partition.errors });
@@ -530,11 +543,12 @@ impl Machine {
         let after = partition.position;
         let records = data.records.unwrap_or_default();
         partition.lag = Some((leader.high_watermark - after.end).max(0));
-        // Only a replica that lags can be throttled.
+        // A replica that lags may have to be throttled, which a stream does not do. So end any stream.
         self.stop_reason.note(leader.high_watermark > after.end, "a replica lags");
 
-        // Without records the log is needed only to adopt the leader's offsets, to move to the
-        // leader's start, or to deal with records that it cannot trust.
+        // Without records, the log needs a job in only three cases: to adopt the leader's offsets,
+        // to begin at the leader's start because it is empty and starts later (`is_apart`), or to
+        // cut records that may be damaged (`is_doubtful`).
         let needs_log = adopts(&after, &leader) || after.is_apart(&leader) || after.is_doubtful;
         if records.is_empty() && !needs_log {
             partition.errors = 0;
@@ -576,6 +590,7 @@ impl Machine {
                 // Kafka does not throttle replicas that have caught up either.
                 let pauses = pause_ms > 0 && partition.lag.is_some_and(|lag| lag > 0);
                 self.enter(id, if pauses { Phase::Delayed(now + pause_ms) } else { Phase::Ready });
+                // In a stream, records may have arrived during the job. They become the next one.
                 self.stream_written(id, now);
             }
             // The replica has a newer leader epoch already. A new assignment will bring it.

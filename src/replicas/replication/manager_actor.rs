@@ -196,6 +196,7 @@ impl FetcherManager {
             );
             manager.do_send(GivenUp(id));
         })
+        // At shutdown the fetchers stop at the same time, not one after the other.
         .together()
     }
 }

@@ -88,7 +88,8 @@ impl Follower {
                 partition_max_bytes: self.partition_max_bytes,
                 ..Default::default()
             };
-            // The order matters, so only adjacent partitions share a topic entry.
+            // The leader fills its response in the order of the request. To keep that order, only
+            // adjacent partitions share a topic entry.
             match topics.last_mut().filter(|last| last.topic_id == id.topic_id) {
                 Some(topic) => topic.partitions.push(partition),
                 None => topics.push(FetchTopic {

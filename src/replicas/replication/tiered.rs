@@ -87,11 +87,13 @@ pub(super) async fn ask_targets(
             _ => offset_in(&local)?,
         };
         let log_start = offset_in(&start)?.start_offset;
+        // The last two fields are provisional, and are corrected below.
         Ok(Target { log_start, wanted, epoch_before: wanted.epoch, epoch_end: None })
     };
     let mut targets: Vec<_> = moved.into_iter().map(|moved| (find_target(&moved), moved)).collect();
 
-    // Ask where each target's epoch ends, and where the epoch before it does.
+    // Ask where each target's epoch ends, and where the epoch before it does. With these ends the
+    // follower can choose a remote segment that agrees with the leader's log.
     let ask_ends = async |request: OffsetForLeaderEpochRequest| {
         if request.topics.is_empty() {
             return Ok(OffsetForLeaderEpochResponse::default());
@@ -213,7 +215,8 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         ));
     }
 
-    // A log under repair only needs the batches at its damaged offset.
+    // A log under repair only needs the batches at its damaged offset, which is then its position.
+    // They are passed on as if the leader had sent them.
     if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
         let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
@@ -225,6 +228,8 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
         return Ok(Task::Append { after, records, leader });
     }
 
+    // The follower was sent here because the records between its end and the target are only in
+    // remote storage. If there are no such records any more, fetch again.
     if target.wanted.start_offset <= target.log_start.max(after.end) {
         return Err(not_yet("the leader's log has changed since its answer"));
     }
@@ -254,6 +259,7 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
     let text = index(IndexKind::LeaderEpochs).await?;
     let producers = index(IndexKind::Producers).await?;
 
+    // Parse both files, and check that they fit the segment's end and its last epoch.
     let checked = decode_state(&producers, &text, offset, last_epoch);
     let epochs = checked.map_err(|why| {
         // Evict the segment's cached data: only the cached copy may be corrupt.

@@ -89,9 +89,12 @@ impl Uncommitted {
 }
 
 impl PartitionActor {
-    /// Catches up with the replica's leadership before records are written or committed. Refuses
-    /// the waiting appends if the log was truncated, and starts a new leader epoch at the log's
-    /// end.
+    /// Catches up with changes of the leadership, before records are written or committed:
+    ///
+    /// 1. A leader finishes what the tools `vltava storage recover` and `vltava undo` have left.
+    /// 2. If the log was truncated, the appends that wait for their commit are refused.
+    /// 3. In a new leader epoch, notes up to which offset this replica counts as having the
+    ///    records. That is the log's end, or only its durable part if a sync is outstanding.
     ///
     /// Returns whether this node may act as the leader, and the leader epoch.
     pub(in crate::partition) fn enter_epoch(
@@ -101,8 +104,8 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return (false, NONE) };
         let (leads, epoch) = log.view().leadership();
         let uncommitted = &mut self.uncommitted;
-        // `vltava storage recover` marks logs for a comparison with their leader's. A leader needs
-        // none, so remove the mark.
+        // `vltava storage recover` marks logs for a comparison with their leader's. A leader has
+        // nobody to compare with, so `trust` removes the mark.
         if leads && let Err(error) = log.trust() {
             tracing::warn!(partition = %self.spec.replica.name, %error, "cannot remove the file `abandoned` from the log's directory: as a follower, \
                  this replica will compare its last batch with its leader's again");
@@ -123,6 +126,7 @@ impl PartitionActor {
         {
             super::log_failed_write(&mut self.failed_write_at, log, &error);
             self.spec.replica.note_failed_write();
+            // Restarts the actor if the write has left the log in a failed state.
             self.check_log(ctx);
             return (false, epoch);
         }
@@ -141,9 +145,11 @@ impl PartitionActor {
             // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
             let is_due = log.is_flush_due(self.spec.clock.now());
             if is_due || self.syncing || !self.unsynced.is_empty() {
-                // Followers may have records that this disk still lacks. They count when the sync has ended.
+                // The topic requires a sync that has not ended yet. Even if the followers have the
+                // records, they must not be committed before they are on this disk too.
                 uncommitted.written = log.durable_end().min(end);
-                // A group without answers, so that the end of the sync marks the log as written.
+                // Queue an empty group of appends. When the sync ends, the group is published like
+                // any other, which moves `written` up to `end`.
                 self.unsynced.push(Written { answers: Vec::new(), end, truncations });
                 if is_due && !log.is_failed() {
                     self.sync(ctx);
@@ -153,8 +159,9 @@ impl PartitionActor {
         (leads, epoch)
     }
 
-    /// Marks a group of appends as written, and answers those that wait for no other replica. The
-    /// rest are answered when the high watermark passes them.
+    /// Handles a group of appends that are in the log, and synced if the topic requires it. From
+    /// now on their records may be committed. Appends that wait for no other replica are answered
+    /// at once, and the rest when the high watermark passes them.
     pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
         let State::Open(log) = &mut self.state else { return };
         if log.truncations() != group.truncations {
@@ -188,6 +195,7 @@ impl PartitionActor {
             self.uncommitted.assert_invariants(log.log_end_offset());
             self.commit(ctx);
         }
+        // Restarts the actor if the log has failed, and otherwise sets the timer for `flush.ms`.
         self.check_log(ctx);
     }
 

@@ -13,10 +13,11 @@ use vltava_protocol::types::Offset;
 use vltava_runtime::supervision::Stop;
 
 impl PartitionActor {
-    /// Returns `true` if the log is open, or could not be opened. Otherwise begins to open it and
-    /// returns `false`. The mailbox waits meanwhile, and the caller sends its message to itself
-    /// again.
+    /// Returns `true` if the attempt to open the log has been made, with or without success.
+    /// Otherwise begins to open the log and returns `false`. The actor handles no message until
+    /// that has ended, so the caller puts its message back into the mailbox to be handled then.
     pub(in crate::partition) fn ensure_open(&mut self, ctx: &mut Context<Self>) -> bool {
+        // `AtRest` means that no message has needed the log yet.
         if !matches!(self.state, State::AtRest) {
             return true;
         }
@@ -27,9 +28,11 @@ impl PartitionActor {
         }
 
         let spec = self.spec.clone();
-        // The end of the log before it failed; 0 if it was not open yet.
+        // If an earlier actor had the log open and failed, this is where the log ended then;
+        // otherwise 0. `on_opened` uses it to notice that records were lost.
         let end_before = spec.replica.shared_view().log_end_offset();
         let opening = async move {
+            // Only a limited number of logs are opened at a time.
             let permit = spec.opening.permit(spec.replica.log_dir()).await;
             vltava_runtime::blocking::spawn_blocking(move || {
                 let _permit = permit;

@@ -240,6 +240,8 @@ impl PartitionActor {
                 append.refuse(ErrorCode::NotEnoughReplicas);
                 continue;
             }
+            // `admit` keeps an append that begins a transaction until the coordinator has verified
+            // it (KIP-890). The requests for that are sent at the end of this function.
             match self.verifying.admit(append, log, now) {
                 Admission::Now(append) => {
                     group.push(PendingAppend {
@@ -254,7 +256,8 @@ impl PartitionActor {
             }
         }
 
-        // Cleared before the write: if the log rejects the batch, the producer's retry must be verified again.
+        // Forget which transactions were just verified: once their records are written, the log
+        // knows them. If the log rejects a batch instead, the producer's retry must be verified anew.
         self.verifying.written();
         // A test can make the actor pause or panic here.
         #[cfg(debug_assertions)]
@@ -262,12 +265,14 @@ impl PartitionActor {
 
         // Without appends, the log must not record an epoch in which this node may not be the leader.
         if !group.is_empty() {
+            // A timestamp from a clock that is behind would make the records expire early on other
+            // brokers. `stamp` takes the cluster's time in that case.
             let time = if log.settings().log_append_time {
                 self.spec.table.deletions().stamp(&self.spec.clock)
             } else {
                 now
             };
-            // Wake the other threads first, if the copy will keep this one busy for long.
+            // Wake the other threads first, if copying the records will keep this thread busy for long.
             before_copying(group.iter().map(|append| append.records.len()).sum());
             let written = log.append_as_leader(&mut group, epoch, time);
             // The producers get their errors from `group`, where the log has put each result.
@@ -418,8 +423,9 @@ impl PartitionActor {
         ctx.wait(now.map(|(), actor, ctx| work(actor, ctx)));
     }
 
-    /// Runs `work` on the log on the blocking pool, while the mailbox waits; then runs `next` here.
-    /// If the log is not open, `work` is dropped. If it fails, so does the actor.
+    /// Lends the log to `work`, which runs on the blocking pool and returns the log to continue
+    /// with, possibly another one. The actor handles no message meanwhile. Then runs `next` in the
+    /// actor. If the log is not open, neither runs. If `work` fails, so does the actor.
     pub(super) fn exchange(
         &mut self,
         work: ExchangeWork,

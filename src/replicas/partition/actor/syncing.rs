@@ -43,9 +43,10 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let due = log.is_flush_due(now);
         if due && log.is_failed() {
-            // Batches written before a segment roll may be in the log. They are committed once the
-            // restarted actor has synced them. So only errors are answered. The other callers see
-            // their channel closed, and retry.
+            // The log has failed and cannot be synced, so the actor must restart. Some batches of
+            // the group may be in the log even so, if they were written before a segment roll. The
+            // next actor syncs and commits those, so their fate is still open. Therefore only the
+            // appends that failed are answered. The other callers see their channel closed, and retry.
             for answer in written.answers {
                 if answer.result.is_err() {
                     answer.send();
@@ -111,7 +112,8 @@ impl PartitionActor {
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
             Ok(None) => return self.publish_all(groups, ctx),
-            // The disk is full, or descriptors are lacking. That may pass.
+            // The disk is full, or file descriptors are lacking. That may pass, so retry later.
+            // `syncing` stays set until then, so that no later group overtakes these.
             Err(error) if error.is_shortage() => {
                 self.syncing = true;
                 return self.sync_later(&error, groups, ctx);
@@ -162,6 +164,7 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) {
         self.syncing = false;
+        // Any shortage of disk space or file descriptors is over.
         self.is_short = false;
         let State::Open(log) = &mut self.state else { return };
         if let Some(task) = task {

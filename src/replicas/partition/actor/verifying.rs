@@ -72,7 +72,8 @@ impl Verifying {
             waiting.push(append);
             return Admission::Waits(None);
         }
-        // The coordinator has just agreed, and the log does not know it yet.
+        // The coordinator has just confirmed the transaction, but none of its records is written
+        // yet. The guard is the token that the log issued for this verification, and asks for now.
         if let Some((_, guard)) = self.agreed.iter().find(|(agreed, _)| *agreed == key) {
             append.verification_guard = with_guard(append.verification_guard, *guard);
             return Admission::Now(append);
@@ -82,6 +83,7 @@ impl Verifying {
             // The log needs no verification, as when the transaction is open here already.
             Ok(None) => Admission::Now(append),
             Ok(Some(guard)) => {
+                // The epoch of the coordinator that wrote the producer's last marker in this log.
                 let ended_by = log.producers().ended_by(beginning.producer_id);
                 self.waiting.insert(key, vec![append]);
                 Admission::Waits(Some(VerificationRequest {

@@ -52,9 +52,9 @@ impl DiskWatch {
         Self { spec, disks, replicas: Watch::default(), _watch: watch }
     }
 
-    /// Updates the health of each disk from how long its calls have been waiting, and starts a
-    /// probe (a small synced write) where that is in doubt. Then refuses the appends that wait for
-    /// a stalled disk, and lets replicas that cannot serve give up their leadership.
+    /// Updates the health of each disk from how long its file system calls have been waiting, and
+    /// starts a probe (a small synced write) where its health is in doubt. Then refuses the appends
+    /// that wait for a stalled disk, and lets replicas that cannot serve give up their leadership.
     fn check(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load_full();
         let logs = self.spec.logs.clone();
@@ -75,11 +75,14 @@ impl DiskWatch {
             }
             blocked.push(self.disks[log_dir].is_blocked(waits));
             if self.disks[log_dir].health() != before {
+                // Logs the new health.
                 self.announce(log_dir);
             }
         }
 
-        // A blocked disk counts as stalled only if it hangs, or if another disk of this node works.
+        // Appends for a "stalled" disk are refused at once. A blocked disk counts as stalled if it
+        // has been found to hang, or already before that if another disk of this node works: waiting
+        // requests would hold up the partitions of that disk, which share their connections.
         let has_working = blocked.contains(&true) && has_working_disk(&config, &logs, &blocked);
         for ((disk, device), is_blocked) in
             self.disks.iter().zip(logs.devices().iter()).zip(blocked)

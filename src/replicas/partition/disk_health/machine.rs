@@ -47,13 +47,20 @@ impl Machine {
 
     /// Advances the disk's health by one check, given how long its calls have been waiting. Returns
     /// `true` if a probe must be started. Without a `timeout` every disk counts as healthy.
+    ///
+    /// - A disk becomes `Hung` if a probe is overdue, or if a call waits for twice the `timeout`.
+    /// - It becomes `Recovering` when no probe is outstanding and no read or write is slow.
+    /// - It becomes `Healthy` once it has been recovering for the time `self.recovery`.
     pub(super) fn check(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else {
+            // Forget everything, except that a probe may still be running.
             *self = Self { probe: self.probe, ..Self::default() };
             return false;
         };
 
-        // Time grows by one interval for each check, so a pause of the process does not count.
+        // `blocked` is how long the oldest call has waited. It grows by at most one interval for
+        // each check, so a pause of the process does not count. `probe` is how long the running
+        // probe has waited, and `age` is the time in the present state of health.
         let wait = waits.read.max(waits.write);
         self.blocked = if wait >= CHECK_INTERVAL {
             wait.min(self.blocked + CHECK_INTERVAL)
@@ -72,7 +79,8 @@ impl Machine {
 
         match self.health {
             Health::Healthy | Health::Recovering if hangs => {
-                // The recovery time doubles with each hang.
+                // The recovery time doubles with each hang. After a long healthy time (`FORGIVEN`)
+                // it starts again at the minimum.
                 let is_first = self.health == Health::Healthy && self.age >= FORGIVEN;
                 let doubled = if is_first { Duration::ZERO } else { self.recovery * 2 };
                 self.recovery = doubled.clamp(RECOVERY_MIN, RECOVERY_MAX);
@@ -85,6 +93,8 @@ impl Machine {
             _ => {}
         }
 
+        // A recovering disk is probed all the time. `waits.long` is for calls that may be slow on a
+        // healthy disk, such as the sync of a segment. They start a probe, but are never a hang.
         let needs_probe = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
         let starts_probe = needs_probe && self.probe.is_none();
         if starts_probe {

@@ -41,6 +41,8 @@ impl Watch {
     /// check follows after `interval`.
     pub(in crate::partition) fn check(&mut self, spec: &DiskWatchSpec, interval: Duration) {
         let image = spec.image.load_full();
+        // An obstacle can arise from the metadata, from the master keys or from a disk. Find out
+        // whether any of these has changed since the last check.
         let key_changes = spec.logs.master_keys().changes();
         let (before, key_changes_before) =
             std::mem::replace(&mut self.searched, (image.clone(), key_changes));
@@ -69,6 +71,7 @@ impl Watch {
         self.troubled.retain(|id, trouble| {
             let Some(replica) = spec.table.get(id) else { return false };
             let Some(obstacle) = replica.obstacle(&spec.table, &spec.logs) else {
+                // The obstacle is gone. If the replica was yielding, tell the controller that it is back.
                 step_back(spec, &replica);
                 return false;
             };
@@ -93,8 +96,8 @@ impl Trouble {
     ) {
         let config = spec.config.load();
         let me = config.node_id();
-        // How long a leader waits for a fetch from a successor. No follower can be heard while the
-        // log is not open.
+        // Before a leader yields, it waits for a fetch that shows that a successor works, but at
+        // most this long. It does not wait if its log is not open, since nobody can fetch then.
         let patience_ms = replica.open_view().map_or(0, |_| config.broker_session_timeout_ms());
         let facts = Facts {
             obstacle,
@@ -106,8 +109,9 @@ impl Trouble {
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
         };
 
-        // Followers with the same obstacle stop fetching within `FETCHES_END`. Only a recent fetch
-        // from after that time shows that another replica works.
+        // The followers may have the same obstacle, and then stop fetching within `FETCHES_END` of
+        // its beginning. So a fetch shows that another replica works only if it came later than
+        // that, and at most twice `FETCHES_END` ago. `since` is the earliest time that counts.
         let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
         let since = spec.clock.monotonic() - recently.as_millis() as Millis;
         match decide(facts, || replica.hears_others(since)) {
@@ -126,7 +130,8 @@ impl Trouble {
         }
 
         if facts.role == Role::Leaderless {
-            // After the election the followers must go first again.
+            // Restart the obstacle's clock. After the election, the delays in `decide` then let the
+            // followers yield before the leader again.
             *self = Self::default();
         }
     }

@@ -43,6 +43,7 @@ pub async fn holdings(
     since: Millis,
 ) -> Holdings {
     let acts = undo::acts(image, "").map(|(key, act)| (key.clone(), act)).collect();
+    // `notes_from` is the time from which on no note of a coordinator is known to be missing.
     let mut holdings = Holdings { acts, notes_from: table.notes_from(), ..Holdings::default() };
     let undo_from = table.undo_from.load(Ordering::Relaxed);
     for log_dir in 0..logs.devices().len() {
@@ -51,6 +52,7 @@ pub async fn holdings(
                 for held in contents.held {
                     add_folder(&mut holdings, held);
                 }
+                // `unnoted` are the replicas that may have lost a note.
                 holdings.unnoted.extend(contents.unnoted);
                 holdings.traces.extend(contents.traces);
             }
@@ -59,6 +61,7 @@ pub async fn holdings(
         }
     }
 
+    // The entries and notes that this broker cannot read.
     holdings.unreadable = unreadable(table, logs, since);
     // A coordinator's note that cannot be read is as good as missing, so the notes count as
     // complete only after its time.
@@ -129,8 +132,8 @@ async fn read_log_dir(
     let traced_replicas = table
         .filtered(|replica| replica.log_dir() == log_dir && Some(&*replica.name.topic) == traced);
     for replica in with_folders.iter().chain(&traced_replicas) {
-        // Open the log, because its offsets are known only then. A log that does not open is left
-        // out below.
+        // Open the log, because its offsets are known only then. The result is not needed: a log
+        // that does not open is left out below.
         drop(device.unless_stuck(replica.view()).await);
     }
 
@@ -143,8 +146,8 @@ async fn read_log_dir(
             topic.map(|topic| purge::find_traces(&logs, log_dir, &topic, &traced_replicas));
         let mut held = read_orphan_folders(&logs, log_dir, &image, since)?;
         held.extend(read_replica_folders(&logs, log_dir, &with_folders, &image)?);
-        // While deletions are paused, notes stay beyond the window. Missing ones matter that far
-        // back.
+        // While deletions are paused, notes stay beyond the window. So look for missing notes as far
+        // back as the oldest note that exists.
         let oldest = held.iter().map(|held| held.note.since).fold(since, Millis::min);
         let unnoted = unnoted::find(&logs, &image, &all_replicas, oldest, undo_from);
         let traces = traces.transpose()?.unwrap_or_default();
@@ -251,8 +254,8 @@ fn describe_orphan(
 }
 
 /// Reads the folders of the `replicas` whose logs are open, each with the offsets that it can still
-/// restore. A folder without records is left out, unless it has given some up or is a
-/// coordinator's.
+/// restore. A folder without records is left out, unless it is a coordinator's, or once had records
+/// that can no longer be restored.
 fn read_replica_folders(
     logs: &LogManager,
     log_dir: usize,
@@ -285,6 +288,7 @@ fn read_replica_folders(
                     DeletedPrefix::find(disk, &dir, &folders[index..], view.log_start_offset())?;
                 note.start = front.offsets.start;
                 note.end = front.offsets.end;
+                // Where the deleted records end, if the restorable ones end before that.
                 taken_to = (front.taken_to > note.end).then_some(front.taken_to);
             }
 
@@ -292,6 +296,7 @@ fn read_replica_folders(
             // room.
             let given_up = (note.start - original.start).max(0);
             let epoch = Some(partition.leader_epoch);
+            // Whether this replica has all committed records, according to the metadata.
             let is_complete = replica.history().is_complete;
             if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
                 let replicas = partition.replicas.clone();
@@ -363,6 +368,7 @@ pub fn keep_note(
         to_remove = paths.first().cloned();
         kept_from = kept_from.max(paths.first().and_then(read).map(|oldest| oldest.since + 1));
     }
+    // Each note carries on the time from which the notes are complete.
     kept_from = kept_from.max(recent.iter().filter_map(Folder::kept_from).max());
 
     let topic = replica.name.topic.clone();

@@ -67,8 +67,10 @@ impl PartitionManager {
             window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
 
-        // Keep track of the entries that a later release has written, and this one cannot read.
+        // Keep track of the metadata entries that a later release has written, and that this
+        // release cannot read.
         unreadable::follow(&self.spec.table, before, image);
+        // `self.config` is still the previous configuration.
         let was_switched_on = window_ms > 0 && self.config.undo_window_ms() == 0;
         // The existing replicas have kept nothing before this moment.
         if was_switched_on && !self.spec.table.is_empty() {
@@ -92,7 +94,8 @@ impl PartitionManager {
         }
         current.retain(|(_, time, _)| is_in_window(*time));
 
-        // A key that is in both lists cancels out.
+        // Find the changes that are in only one of the old and the new list: a key that comes a
+        // second time is removed again.
         let mut changed = BTreeMap::new();
         for (key, _, limits) in self.limits.iter().chain(&current) {
             if changed.remove(key).is_none() {
@@ -106,19 +109,25 @@ impl PartitionManager {
 
     /// Returns the undo settings of a topic's logs, or `None` if they keep no deleted records.
     pub(super) fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
+        // Kafka Streams deletes the records of its `-repartition` topics as soon as it has read them.
         let is_off =
             self.spec.config.load().undo_window_ms() == 0 || topic.ends_with(TRANSIENT_SUFFIX);
+        // An "obstacle" is a property of the topic that rules undo out.
         if is_off || undo::obstacle(image, topic).is_some() {
             return None;
         }
 
         let node = self.spec.node_id.to_string();
         let mut settings = Settings::default();
+        // If undo has restored this topic, note its first leader epoch.
         let source = image.topics.id(topic).and_then(|id| undo::source(image, id));
         settings.restored_in = source.map(|source| source.epoch);
+        // A producer may go on with a transaction that wrote to another topic of this name. Until
+        // such transactions have ended, the log tolerates gaps in the sequence numbers.
         settings.gaps_until = self.reused_names.gaps_until(topic);
 
-        // Name the newest change of retention or policy that applies to the topic.
+        // Name the newest change of retention or policy that applies to the topic. The list is
+        // sorted by time, so the last match wins.
         for (key, time, limits) in &self.limits {
             let changed = undo::applying(limits, image, topic, &node);
             if changed.is_empty() {
@@ -160,12 +169,16 @@ impl Undo {
 
         let may_return = undo::may_return(&image, topic_id);
         let delay_ms = replica.settings().config.file_delete_delay_ms;
+        // A short delay only lets readers finish, and need not survive a restart. A delay counts as
+        // long if it exceeds a minute, or the broker's default.
         let must_stay = may_return
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
+        // Whether this replica has all committed records, according to the metadata.
         let is_complete = replica.history().is_complete;
         // The last epoch of a log that may be restored is found later, when the log is checked.
         // `None` asks for that check.
         let epoch = if may_return { None } else { Some(NONE) };
+        // `Whole` is the note's description of a log that is kept as a whole.
         let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
 
@@ -292,16 +305,20 @@ impl Undo {
         let id = replica.id.topic_id;
         // `source` says from which topic the records come. An ordinary topic has none.
         let Some(source) = undo::source(&self.table.image.load(), id) else {
+            // A later release may have written an entry that this one cannot read. Fails if the
+            // replica would then begin empty although it is in sync.
             self.check_without_source(replica)?;
             return Ok(None);
         };
         if logs.belongs_to_other_topic(log_dir, name, id) {
+            // Rename the directory of the other topic, which has this replica's name.
             self.make_way(replica)?;
         }
 
-        // Find out whether this replica is the first leader. It is the only one in sync before its
-        // log exists. After a crash it is not in sync, but it is the first replica, and nobody has
-        // led.
+        // Find out whether this replica is the topic's first leader. Normally that is the only one
+        // in sync (`is_complete`) before its log exists. After a crash of this broker it is no longer
+        // in sync. It is then the first replica of a partition without a leader, whose leader epoch
+        // is at most one past that of the restoration (`is_new`).
         let history = replica.history();
         let is_new = replica.leader_epoch() - 1 <= source.epoch;
         let leads = history.is_complete || (history.is_first_of_leaderless && is_new);
@@ -312,6 +329,7 @@ impl Undo {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
             listed => listed.map(|_| false),
         };
+        // `takes_stray` means that the manager allows this replica to adopt an old log.
         if replica.takes_stray.load(Ordering::Acquire) && is_missing()? {
             // The records come from the kept log of a deleted topic, or from the deleted start of a
             // live one.
@@ -332,8 +350,9 @@ impl Undo {
             }
         }
 
-        // A leader without the records would make the other replicas truncate their copies. But
-        // later on, an operator may empty the only replica of a partition on purpose.
+        // A leader without the records would make the other replicas truncate their copies, so it
+        // must not start. The exception is the only replica of a partition in a later leader epoch,
+        // which an operator may have emptied on purpose.
         let needs_records =
             leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());
         if needs_records && logs.find_stray(name, id).is_none() && is_missing()? {

@@ -32,7 +32,7 @@ pub(super) fn find(
             Some(view) => Some(view.log_start_offset()),
             None => logs.offsets_at_rest(replica.log_dir(), name).log_start_offset,
         };
-        // A complete log that starts at 0 proves that nothing was deleted.
+        // A log that has all committed records and starts at 0 proves that nothing was deleted.
         let is_whole = start == Some(0) && !replica.is_offline() && replica.history().is_complete;
         // A topic for which undo is impossible has no notes anyway.
         if is_whole || undo::obstacle(image, &name.topic).is_some() {

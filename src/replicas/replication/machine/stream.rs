@@ -99,6 +99,7 @@ impl Machine {
         // The leader says at which position the log must be after these records.
         let sent = Sent::from_response(&data);
         let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+        // Each of these conditions ends the stream, and the response is dropped then.
         self.stop_reason.note(data.error_code != 0, "a partition has an error");
         self.stop_reason.note(data.diverging_epoch.epoch >= 0, "the logs diverge");
         self.stop_reason.note(has_records != sent.is_some(), "records and position do not match");
@@ -108,11 +109,14 @@ impl Machine {
         }
 
         let Some(busy) = stream.busy.get_mut(&id) else {
+            // The log is idle. Without records, it must stay at its present position.
             let here = Sent { end: partition.position.end, epoch: partition.position.epoch };
             return self.write(id, data, sent.unwrap_or(here), now);
         };
 
-        // The log is still writing. Collect the records, and keep only the newest of the offsets.
+        // The log is still writing. Collect the records of all responses for one later job. Of the
+        // rest, keep only the newest response, with the position that the log must reach. That
+        // position stays as it was if this response has no records.
         let records = data.records.take().unwrap_or_default();
         busy.records.extend_from_slice(&records);
         let before = busy.next.as_ref().map_or(busy.goal, |(_, sent)| *sent);

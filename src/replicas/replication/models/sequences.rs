@@ -147,6 +147,8 @@ impl World {
 
     /// Ends the open transaction with `marker`. Panics if it commits with a gap among its batches.
     fn end_transaction(&mut self, marker: Batch) {
+        // If the log has lost all its batches, the producer is unknown to it, and may begin with any
+        // sequence number. No gap can be noticed then.
         if matches!(marker, Batch::Commit(_)) && !self.was_emptied {
             // Only a later batch can reveal a loss, so the last batches of a transaction may be
             // missing, as in Kafka. But no stored batch may follow a lost one.
@@ -160,6 +162,7 @@ impl World {
 
         self.markers_left -= 1;
         self.log.push(marker);
+        // `sent` has the sequence numbers of the open transaction, and the next one has none yet.
         self.sent.start = self.sent.end;
         self.was_emptied = false;
 
@@ -181,6 +184,8 @@ impl World {
 impl Model for World {
     type Step = Step;
 
+    /// Lists the steps that can happen in this state: the producer sends a new batch or retries a
+    /// recent one, the transaction ends, or a crash leaves only the first batches of the log.
     fn steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         if !self.is_refused {
@@ -191,6 +196,7 @@ impl Model for World {
         }
 
         if self.markers_left > 0 {
+            // Only some clients and coordinators raise the producer's epoch with a marker.
             let next_epoch = self.epoch + 1;
             // After a refusal, the only way on is an abort that raises the epoch.
             if !self.is_refused {

@@ -164,7 +164,10 @@ impl World {
         assert!(end <= allowed_to.max(follower.start), "{violation}");
     }
 
-    /// Returns the state of `follower` after it has handled one fetch response of the leader.
+    /// Returns the state of `follower` after it has handled one fetch response of the leader. There
+    /// are three cases: the follower has asked for its lost records, its fetch offset is out of
+    /// range, or the fetch is an ordinary one. `check_removal` panics if the follower gets rid of
+    /// records too carelessly.
     fn after_fetch(&self, mut follower: Replica) -> Replica {
         let leader = self.leader();
         let reasons = self.leader_reasons();
@@ -281,7 +284,8 @@ impl Model for World {
             .collect()
     }
 
-    /// Applies `step` to the replicas, and updates the truth about which records may be gone.
+    /// Applies `step` to the replicas. Also updates what the model knows and the replicas do not:
+    /// which records may rightly be gone.
     fn take(&mut self, step: Step) {
         let leader = self.leader_index();
         match step {
@@ -296,6 +300,7 @@ impl Model for World {
                 self.deletable_to = self.deletable_to.max(start);
             }
             Step::Age => {
+                // The oldest record passes the topic's retention time.
                 self.expired_to += 1;
                 self.deletable_to = self.deletable_to.max(self.expired_to);
             }
@@ -303,6 +308,7 @@ impl Model for World {
                 self.delete_oldest(index);
             }
             Step::RetainEarly(index) => {
+                // A wrong clock or setting deletes a record that has not expired.
                 self.faults_left -= 1;
                 self.delete_oldest(index);
             }

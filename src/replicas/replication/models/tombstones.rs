@@ -273,19 +273,23 @@ impl World {
         let leader = self.leader();
         let gap = self.find_gap(self.replicas[index], end);
         let follower = &mut self.replicas[index];
+        // A follower that fetches has its disk back, if that was taken out.
         follower.is_disk_away = false;
 
         // An empty log has no record that a missed tombstone would have removed.
         let was_empty = follower.end == 0;
         if !was_empty && let Some(from) = gap.and_then(|gap| gap.fetch_again_from()) {
+            // Fetching again is needless if the leader has all tombstones from the follower's end
+            // on, or if the follower has copied its whole log from this leader.
             let is_needless = leader.complete_from <= follower.end || follower.is_first_copy;
             assert!(!is_needless, "a copy begins again without need");
             follower.truncate(from);
             return;
         }
 
-        // The copy lacks the tombstones that the leader lacks, and counts as compacted only as far
-        // as the logs were from which it came.
+        // Update the two offsets that a log stores. `complete_from` is the offset from which it has
+        // all tombstones: the follower will lack those that the leader lacks. And the follower counts
+        // as compacted only as far as the logs were from which its records came.
         if let Some(gap) = gap {
             follower.complete_from =
                 follower.complete_from.max(gap.inherited(follower.complete_from));
@@ -297,6 +301,7 @@ impl World {
             let limit = leader.compacted_to().max(follower.end);
             follower.copied_compacted_to = follower.copied_compacted_to.min(limit);
         }
+        // The offset from which the records have come from the present leader.
         follower.followed_from.get_or_insert(follower.end);
 
         for offset in (follower.end..end).filter(|offset| leader.records.contains(*offset)) {
@@ -405,6 +410,7 @@ impl Model for World {
                     replica.forget_leader();
                 }
             }
+            // The follower restarts, and has lost its records from `end` on.
             Step::Restart(index, end) => self.restart(index).truncate(end),
             Step::Forget(index) => {
                 // Without its stored offsets, a log assumes that any of its tombstones may be gone.
@@ -412,6 +418,7 @@ impl Model for World {
                 follower.complete_from = follower.end;
                 follower.copied_compacted_to = 0;
             }
+            // The follower's disk is taken out. Nobody keeps tombstones for it until it fetches again.
             Step::Shelve(index) => self.restart(index).is_disk_away = true,
         }
     }
