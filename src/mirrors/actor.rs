@@ -52,7 +52,8 @@ fn update_link_tasks(
         let is_unchanged = links.contains(link);
         if !is_unchanged {
             handles.iter().for_each(AbortHandle::abort);
-            // Close the idle connections that the source has opened for the old link.
+            // Some sources open the link's connections themselves, and offer them to this broker.
+            // Close those that are idle, since they belong to the old link.
             Mirrors::from_context(context).offers.lock().remove(&link.name);
         }
         is_unchanged
@@ -60,12 +61,14 @@ fn update_link_tasks(
 
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
-            // Where the source opens the connections, it has the link too. There the link copies
-            // nothing, and only offers connections to the destination.
+            // A source that opens the connections has an entry for the link too. If this cluster is
+            // such a source, the link copies nothing, and only offers connections to the destination.
             if link.is_offer() {
                 let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
                 return (link, vec![task]);
             }
+            // The first task copies the records of the partitions that this broker leads. The second
+            // does the work for whole topics, which falls to one broker of the cluster.
             let handles = vec![
                 tasks.spawn_local(relayed(dispatching::run(context.clone(), link.clone()))),
                 tasks.spawn_local(relayed(link_coordinator::run(context.clone(), link.clone()))),

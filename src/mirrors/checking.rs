@@ -96,7 +96,8 @@ fn check(header: &BatchHeader, log_end: Point, source_end: Offset) -> Result<(),
         )));
     }
 
-    // Kafka may send records beyond the high watermark in its response, but never after an offset gap.
+    // Kafka may send records beyond the high watermark that its response reports, so those are
+    // accepted if they continue the log. It never sends them after a gap in the offsets.
     if base > log_end.offset && base >= source_end {
         let text = format!("The source sent offset {base}, but its log ends at {source_end}.");
         return Err(Flaw::Transient(text));

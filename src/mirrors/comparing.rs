@@ -65,23 +65,27 @@ impl Pending {
     /// Prepares the comparison of a partition: reads the end and the last batch of its local log.
     /// `cluster` is the cluster id that the source broker has reported.
     async fn new(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
+        // Also halts the partition unless its leader epoch here is above the source's.
         let end = locate(&job, cluster).await?;
         let led = &job.led;
 
+        // A log without records has no last batch that could differ.
         let mut header = None;
         let mut last = LastBatch::Same;
         if led.replica.view().await?.local_start_offset() < end.offset {
+            // Even with a limit of 0 bytes, the read returns one whole batch.
             let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
             header = first_batch(&bytes).map(|batch| *batch.header());
-            // A new leader must know when the mirror was last caught up, to detect missed tombstones.
-            // If the metadata does not say, the time of the last batch counts. A timestamp in the
-            // future, which a producer may have set, is ignored.
+            // A mirror that was behind for too long may have missed tombstones, so a new leader must
+            // know when it was last caught up. If the metadata does not say, the time of the last
+            // batch counts. A timestamp in the future, which a producer may have set, is ignored.
             let written_at = header
                 .map(|header| header.max_timestamp)
                 .filter(|time| (0..=now).contains(time))
                 .unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
-            // `Silent` stays until the source answers with its batch.
+            // The result is `Silent` until the source answers with its batch. A log that ends in a
+            // gap has no batch to ask about, and gets `Other`, which leads to a closer comparison.
             last = if header.is_some() { LastBatch::Silent } else { LastBatch::Other };
         }
 
@@ -149,6 +153,7 @@ async fn epoch_ends(
     }
 
     if !topics.is_empty() {
+        // The mirror asks as a consumer does, so it has no replica id.
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
         for topic in connection.ask(&request).await?.topics {
             for answer in topic.partitions {
@@ -196,7 +201,8 @@ async fn check_agreement(
 ) -> Result<(), Halt> {
     let Pending { job, end, last, .. } = log;
     let mut shared = shared_by_epochs(job, *end, answer).await?;
-    // Called on every path, because it also tracks for how long the leader has been stale.
+    // A source leader whose epoch is below that of the mirrored records is assumed, for a while, to
+    // be a former leader that has not noticed it yet. Called on every path, to keep track of that time.
     let is_stale_leader = is_former_leader(context, job, end.epoch);
 
     // If the epochs agree, an identical last batch is proof enough.
@@ -208,14 +214,17 @@ async fn check_agreement(
             LastBatch::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
                 shared = shared.min(asking::offset(connection, job, LATEST).await?);
             }
+            // Halts with the error.
             LastBatch::Error(code) => check(code)?,
+            // The batches differ, which compaction may explain. The search below decides.
             LastBatch::Other => {}
         }
     }
 
     // Otherwise compare the batches in the part that the epochs say is shared.
     let differs = match first_difference(context, connection, job, shared).await {
-        // Ignores the error: the log is truncated anyway, and compared again afterwards.
+        // The epochs already show that the log is too long, so ignore the error. The log is compared
+        // again after its truncation.
         Err(_) if shared < end.offset => None,
         searched => searched?,
     };
@@ -257,7 +266,8 @@ async fn shared_by_epochs(
     }
 
     let source_epoch_end = if answer.end_offset < 0 || answer.leader_epoch < 0 {
-        // The source does not know the local log's last leader epoch.
+        // The source does not know the local log's last leader epoch, so it gives no end offset. Go
+        // by the epoch of its leader alone.
         Point { offset: end.offset, epoch: job.source_epoch }
     } else {
         Point { offset: answer.end_offset, epoch: answer.leader_epoch }
@@ -308,6 +318,7 @@ async fn first_difference(
     let mut high = end.min(asking::offset(connection, job, LATEST).await?);
 
     let has_masks = masks::settings_of(&context.image(), &job.led.replica.name.topic).is_some();
+    // The end of the last batch that is the same in both logs.
     let mut shared = low;
     let mut differs = false;
     let mut offset = high - 1;
@@ -343,6 +354,7 @@ async fn first_difference(
             }
         }
 
+        // The middle of the remaining range, which must stay below `high`.
         offset = low.midpoint(high).min(high.saturating_sub(1));
     }
     Ok(differs.then_some(shared.min(end)))
@@ -389,6 +401,8 @@ async fn report_divergence(
         Err(Missing::Transient(why)) => Err(Halt::Problem(why)),
         Err(Missing::Permanent(why)) => Ok(led.fail(why)),
         Ok(_) => {
+            // All mirrored records have epochs below the local leader's, so only the offset limits
+            // what is kept.
             let keep = Point { offset, epoch: led.leader_epoch };
             Ok(led.require_truncation(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))
         }

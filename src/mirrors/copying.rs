@@ -69,8 +69,9 @@ pub(super) fn append(
 
     let records = &records.slice(..size);
     if first.base_offset < end {
-        // The source's log may start within a batch (DeleteRecords). An empty log then begins with the whole batch.
-        // Any other log would get overlapping batches, so it fails and must be copied again.
+        // The source's log may start within a batch (DeleteRecords). An empty log then begins with
+        // the whole batch. Any other log would get overlapping batches, so the partition fails, and
+        // stays so until an operator allows it to be copied again.
         if log.log_start_offset() < end || first.last_offset() < end {
             let why = format!("The source's batches do not continue offset {end}.");
             let is_allowed = false;
@@ -82,7 +83,8 @@ pub(super) fn append(
     // A log that has lost records to damage normally waits to get them from another replica. No
     // replica in this cluster has the records that the leader lacks, so go on with the gap.
     log.accept_gap();
-    // Mirrored batches must have epochs below the local leader's. `None` means that the first has not.
+    // Mirrored batches must have epochs below the local leader's, so that batches which this cluster
+    // writes later have higher ones. The append returns `None` if the first batch breaks that rule.
     let highest_epoch = led.leader_epoch - 1;
     if log.append_as_follower(records, highest_epoch, now)?.is_none() {
         let epoch = first.partition_leader_epoch;

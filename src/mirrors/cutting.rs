@@ -85,6 +85,7 @@ pub(super) fn check_uploads(
     tail: Offset,
 ) -> Result<(), Halt> {
     let Some(tier) = context.partitions.tier() else { return Ok(()) };
+    // The partition's remote segments, or `None` while their metadata is not loaded.
     let copies = tier.segments(&led.replica.id);
     // `is_planted` switches on a deliberate bug, which the simulator must find.
     if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") {
@@ -123,6 +124,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
     }
 
     let broker = context.node_id;
+    // The backup expires by this time, so it must not come from a clock that is behind.
     let now = context.partitions.deletions().stamp(&context.clock);
     let logs = context.logs.clone();
     let cutting = led.with_log_blocking(move |led, log| {
@@ -133,6 +135,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
             ));
         }
 
+        // Save the records before `head` and those from `tail` on in a folder beside the log.
         let folder = log.keep_outside(cut.head, cut.tail, Kind::Mirror, now).map_err(|error| {
             Halt::Problem(format!(
                 "Nothing is truncated until the records can be backed up: {error}"

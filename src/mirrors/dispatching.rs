@@ -172,6 +172,7 @@ impl SourceMetadata {
         let index =
             metadata.topics.binary_search_by(|topic| topic.name.as_deref().cmp(&Some(name)));
         let topic = index.ok().and_then(|index| metadata.topics.get(index));
+        // Check that this is still the cluster and the topic from which the mirror has started.
         let topic = match source::identify(metadata, topic, name, &led.mirror) {
             Ok(topic) => topic,
             Err(Missing::Transient(why)) => return Err(self.problem(why)),
@@ -234,6 +235,8 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         leaders_in_doubt: Notify::new(),
         quota: ReplicationQuota::default(),
         rate: link.number(THROTTLE),
+        // Whether the link copies the topic setting `masked.tags`. Only then does a topic here show
+        // whether the source hides fields of its records.
         copies_tags: link.filter("topic.properties").matches(MASKED_TAGS),
     });
 
@@ -261,6 +264,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         tokio::select! {
             biased;
             () = join_next_task(&mut tasks) => {}
+            // A fetcher suspects that a leader at the source has changed.
             () = shared.leaders_in_doubt.notified() => source_metadata.refresh_soon(METADATA_INTERVAL_MIN),
             changed = shown.changed() => if changed.is_err() { return },
             () = sleep_until(source_metadata.due_at) => {}

@@ -191,6 +191,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         }
 
         let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
+        // Wait longer after a refused login, so that the retries do not lock the user out.
         sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
         if is_refusal {
             // Reloads the certificates, which may have been renewed. The next attempt reports any error.
@@ -212,6 +213,7 @@ impl Fetcher {
                 Some(slot) if slot.job.is_same(job) => slot,
                 old_slot => Slot {
                     job: job.clone(),
+                    // Without a fetch offset, the partition waits for the comparison.
                     end: None,
                     source_end: None,
                     // What is known of the source's log start holds for as long as its leader
@@ -229,6 +231,7 @@ impl Fetcher {
 
         // Both the partitions that have gone and the present ones must be updated in the session.
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
+        // Responses name the source's topics. These maps lead to the local topic ids.
         self.by_id =
             self.slots.iter().map(|(id, slot)| (slot.job.source_topic, id.topic_id)).collect_map();
         self.by_name = self
@@ -236,6 +239,7 @@ impl Fetcher {
             .iter()
             .map(|(id, slot)| (slot.job.led.source_name().to_owned(), id.topic_id))
             .collect_map();
+        // Compare the new logs at once.
         self.sweep_at = now;
     }
 
@@ -283,8 +287,10 @@ impl Fetcher {
 
             let mut is_sweep = Instant::now() >= self.sweep_at;
             if is_sweep {
+                // The more partitions there are, the rarer the sweeps, which bounds their cost.
                 self.sweep_at = Instant::now() + SWEEP_EACH * self.slots.len().min(10_000) as u32;
                 self.compare(&connection, cluster.as_deref()).await?;
+                // Send the reports that halts have queued for the controller.
                 self.report().await;
             }
 
@@ -354,7 +360,8 @@ impl Fetcher {
     /// Builds the next Fetch request of the session, with the partitions whose offsets have
     /// changed. Sets `self.version` to the version in which it must be sent.
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
-        // With topic ids, a re-created topic is never mistaken for the old one.
+        // Fetch by topic id if the source has ids, so that a re-created topic is never mistaken for
+        // the old one. The zero id, which stands for "none", sorts first.
         let lacks_topic_ids = self.by_id.keys().next().is_some_and(TopicId::is_zero);
         let version_max = if lacks_topic_ids { TOPIC_NAMES_VERSION } else { TOPIC_IDS_VERSION };
         let version = connection.version_up_to::<FetchRequest>(version_max)?;
@@ -389,6 +396,7 @@ impl Fetcher {
         }
 
         let mut outline = self.session.next(wanted.into_iter());
+        // The epoch 0 marks a full request. If the source grants no session, every request is one.
         if outline.session_epoch == 0 {
             // Rotates the partitions. Without a session, the source fills its response in request order, and only the
             // first partition gets a batch above the size limits.
@@ -403,7 +411,8 @@ impl Fetcher {
     /// the link's throttle requires it.
     async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
         let mut request = self.request(connection)?;
-        // About one second of the throttle rate, so that a throttled link transfers evenly.
+        // Ask for at most one second's worth of the throttle rate, so that a throttled link transfers
+        // evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
 
@@ -431,6 +440,7 @@ impl Fetcher {
                 bytes += size;
                 match self.check_partition(connection, id, data).await {
                     Ok(records) => received.extend(records),
+                    // Each retry would fetch these records again, so the backoff is longer.
                     Err(halt) if size > 0 => self.halt_with_records(id, halt),
                     Err(halt) => self.halt(id, halt),
                 }
@@ -439,6 +449,7 @@ impl Fetcher {
 
         let has_grown = self.append_all(&received).await;
         if !has_grown {
+            // The source may answer at once although it has nothing. Do not ask it in a tight loop.
             sleep_until(sent_at + IDLE_FETCH_MIN).await;
         }
         let Shared { context, quota, rate, .. } = &*self.shared;
@@ -462,7 +473,8 @@ impl Fetcher {
         let context = &self.shared.context;
 
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            // Either result is a halt: the outcome of the realignment, or the problem that ended it.
+            // The source has lost records, or has deleted some before they were mirrored. `realign`
+            // ends in a halt either way: its report, or the problem that has interrupted it.
             let halt = slot.start.realign(context, connection, &slot.job, end).await;
             return Err(halt.unwrap_or_else(|halt| halt));
         }
@@ -486,8 +498,12 @@ impl Fetcher {
         }
 
         slot.records_at = Instant::now();
-        // Refuse records that the topic's tenant may not store, that may follow a missed tombstone,
-        // or that are the first with masked fields, which the controller must note before.
+        // The records are refused in three cases:
+        //
+        // 1. The topic's tenant may not store them.
+        // 2. They may follow a tombstone that the source has removed before it was mirrored.
+        // 3. They are the first in which the source has hidden fields, which the controller must
+        //    note before they are appended.
         if let Some(why) = context.tenants.refusal(&slot.job.led.replica, &records) {
             return Err(Halt::Problem(why));
         }
@@ -580,10 +596,13 @@ impl Fetcher {
 
             let is_draining = led.mirror.phase == Phase::Draining;
             if slot.guard.note(led, source_end, asked_at) {
-                // The time at which the partition was caught up must be stored, which any report does.
+                // The time at which the partition was last caught up is due to be stored, so that a
+                // later leader can tell whether it may have missed tombstones. Every report carries
+                // that time, so send one that only asks for the next leader epoch.
                 halts.push((*id, led.request_new_epoch(0)));
             } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
                 // A graceful stop waits for this partition, which has all records and gets no more.
+                // `Err` carries the report that it can stop, and `Ok` the reason why it cannot yet.
                 match stopping::check_for_stop(
                     &self.shared.context,
                     connection,

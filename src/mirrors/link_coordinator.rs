@@ -149,6 +149,7 @@ async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) 
 /// Compares the link's topics with the source's: each topic at the link's refresh interval, to find
 /// new partitions, and drained topics at once, to complete their graceful stop.
 async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
+    // Signals each new image of this cluster's metadata.
     let mut shown = context.shown.subscribe();
     let mut source = None;
     let mut due_at = Instant::now();
@@ -202,6 +203,7 @@ async fn check_topics(
     let mut caught_up = Vec::new();
     let mut outcome = Ok(());
     let ends = source_ends(source, topics.iter()).await;
+    // Send all reports at once, except those that would seal a topic, which wait for the last sync.
     for topic in topics {
         match next_step(&metadata, &ends, topic) {
             Ok(Some(report)) if entry_of(&report, ACTION) == Some("seal") => caught_up.push(topic),
@@ -285,6 +287,7 @@ fn next_step(
         return Ok(Some(topic.report("grow", Some(("partitions", count.to_string())))));
     }
 
+    // The offsets at which the partitions have stopped. They are known once all have reported one.
     let Some(stops) = &topic.stops else { return Ok(None) };
 
     // Each partition caught up at a different time. A producer may have written to the source since.
@@ -306,7 +309,8 @@ fn next_step(
         return Ok(Some(topic.report("reopen", None)));
     }
 
-    // The sum serves as a checksum of the offsets that were compared.
+    // The sum serves as a checksum of the offsets that were compared. The controller refuses the
+    // report if the partitions have stopped at other offsets meanwhile.
     let sum = source_ends.into_iter().fold(0, i64::wrapping_add);
     Ok(Some(topic.report("seal", Some(("ends", sum.to_string())))))
 }

@@ -35,8 +35,9 @@ pub(super) async fn check(
     mut next: Offset,
     records: &Bytes,
 ) -> Result<(), Halt> {
-    // Unpacking is costly, so skip it if the source masks nothing. That is known only if the link
-    // copies the setting with the masked tags, and the topic has none here.
+    // Unpacking is costly, so skip it if the source masks nothing, or if the first masked record is
+    // known already. The source masks nothing if the link copies the topic setting `masked.tags`, and
+    // the topic does not have it here.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
     if (!has_tags && shared.copies_tags) || has_masked_records(led) {
         return Ok(());
@@ -57,6 +58,7 @@ pub(super) async fn check(
 
     tracing::warn!(partition = %led.replica.name, offset, "mirrored records lack the fields that the source has masked");
     led.progress.lock().masked_from = Some(offset);
+    // Every report carries `masked_from`, so send one that only asks for the next leader epoch.
     Err(led.request_new_epoch(0))
 }
 

@@ -72,7 +72,8 @@ pub(super) fn accept(call: &Call, name: &str, address: String) -> Result<(), Api
             "The destination's link needs TLS, and this listener has none.".to_owned(),
         ));
     }
-    // A request that is made on a user's behalf has no connection of that user to take over.
+    // Refuse an overlong address. Also refuse a request that is made on a user's behalf, since it
+    // has no connection of that user to take over.
     if address.len() > ADDRESS_BYTES_MAX || call.session.is_on_behalf {
         return Err(ErrorCode::InvalidRequest.into());
     }
@@ -121,6 +122,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         let brokers = broker_addresses(&mut destination).await;
         if let Ok(brokers) = &brokers {
             opener.update_tasks(brokers, &mut running, &mut tasks);
+            // Give the tasks time to connect before their results are shown.
             sleep(PAUSE).await;
         }
 
@@ -181,6 +183,7 @@ impl Opener {
             if running.contains_key(address) {
                 continue;
             }
+            // Each task keeps one idle connection. `permits` also counts those that are in use.
             let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
             let mut handles = Vec::new();
             for _ in 0..IDLE_CONNECTIONS {

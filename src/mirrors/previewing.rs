@@ -33,12 +33,12 @@ pub(super) async fn preview_topics(
         .iter()
         .map(|name| {
             let topic = image.topics.by_name(name)?;
-            // Only a mirrored topic can be recovered, and only another one can be started.
+            // Only a mirrored topic can be recovered, and only one that is not mirrored can be started.
             let applies = mirrors::is_mirrored(&image, name) == is_recovery;
             applies.then_some(topic)
         })
         .collect();
-    // Only a start needs the source. No topic is given an explicit name there.
+    // Only a start needs the source. `None` means that no topic has an explicit name there.
     let asked: Vec<_> = topics.iter().flatten().map(|topic| (&*topic.name, None)).collect();
     let mut opened = None;
     if !is_recovery && !asked.is_empty() {
@@ -77,6 +77,8 @@ async fn preview_topic(
     let ids: Vec<_> = topic.registrations().map(|(id, _)| id).collect();
     let mut entries = Entries::new();
     for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(planned) {
+        // `keep` is the end of the part that the log keeps, and `keep_from` its start. A partition
+        // without `keep` is not truncated.
         let Some(keep) = keep else { continue };
         let is_alone = cutting::is_alone(image, id);
         let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {

@@ -97,7 +97,9 @@ async fn try_alter(
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
     let resources = &mut request.resources;
     if resources.iter().all(|resource| resource.resource_type == REPORT) {
+        // Only brokers send reports. AlterPartition's permission stands for ClusterAction.
         call.check_cluster(&permissions::ALTER_PARTITION).await?;
+    // Users may combine only mirrored topics with the same action, and for a start the same link.
     } else if are_alike(resources) {
         for resource in std::mem::take(resources) {
             match authorize(call, &resource).await {
@@ -105,7 +107,7 @@ async fn try_alter(
                 Err(code) => refused.push(refusal(&resource, &code.into())),
             }
         }
-        // A link writes with the rights of its owner, which a change makes the caller.
+        // A link writes with the rights of its owner. Whoever changes a link becomes its owner.
         for resource in resources.iter_mut() {
             link_sync::owner::stamp(call, resource);
         }
@@ -116,8 +118,9 @@ async fn try_alter(
         if is_start && call.session.kind == ListenerKind::Broker {
             *resources = Box::pin(plan_starts(&call.context, resources, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
-            // The request has reached a controller directly, so no broker has checked its plan against
-            // the source. Only another node may send such a request.
+            // The request has reached a controller directly, and not in a broker's envelope, which
+            // would have set `misdirected`. So no broker has checked its plan against the source.
+            // Only another node may send such a request.
             call.check_cluster(&permissions::ALTER_PARTITION).await?;
         }
     } else {
@@ -137,7 +140,8 @@ async fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), E
     if resource.resource_type == SWITCH || action == Some("open") {
         return switching::authorize(call).await;
     }
-    // Whoever may change a topic's settings can keep its producers out anyway.
+    // A fence needs no right on the cluster: whoever may change a topic's settings can keep its
+    // producers out anyway.
     if action != Some("fence") {
         call.check_cluster(&permissions::INCREMENT_CONFIGS).await?;
     }
@@ -198,6 +202,7 @@ fn planned(
     let mut entries = vec![
         ("plan", plan.mirror.encode()),
         ("partitions", plan.partitions.to_string()),
+        // Lets the controller notice if the topic was deleted or created since this plan was made.
         ("topic.id", image.topics.id(name).unwrap_or_default().to_string()),
         ("replication.factor", factor.to_owned()),
         (TRUNCATE, entry_of(resource, TRUNCATE).unwrap_or("false").to_owned()),
@@ -215,6 +220,7 @@ fn planned(
         entries.push((switch::SWITCH, id.to_owned()));
     }
     if plan.keeps_id {
+        // A topic that is created for the mirror gets the id of its source.
         entries.push(("new.id", plan.mirror.source_topic.to_string()));
     }
 
@@ -230,8 +236,8 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
     let broker_listener = config.inter_broker_listener_name();
     let controller_listener = config.controller_listener_name();
-    // Includes fenced brokers: one that still runs is unfenced without registering again, so the controller cannot
-    // refuse it.
+    // Fenced brokers are asked too, though they need not answer. A fenced broker that still runs is
+    // unfenced without registering again, so the controller would have no chance to refuse it.
     let brokers = image.cluster.brokers.values().map(|node| {
         let must_answer = !node.fenced;
         (node.id, node.endpoint(&broker_listener), &context.brokers.connections, must_answer)

@@ -95,10 +95,13 @@ async fn truncate_unshared(
 ) -> Result<Halt, Halt> {
     let keep_from = led.stored.keep_from;
     let is_alone = cutting::is_alone(&context.image(), led.replica.id);
+    // Compute what must go from the log's head (before `keep_from`) and from its tail (after `keep`).
     let cut = led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_alone))).await?;
     let lost = cut.loss.total();
     let end = cut.end;
+    // The followers that have not yet shown, in this leader epoch, that their logs match this one.
     let unmatched_followers = led.replica.unmatched_followers(led.leader_epoch, end);
+    // Records in tiered storage cannot be truncated.
     cutting::check_uploads(context, led, cut.tail)?;
 
     if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
@@ -121,6 +124,7 @@ async fn truncate_unshared(
     // Back up the records first.
     cutting::begin(context, led, cut).await?;
     if cut.tail < end {
+        // Truncate the tail. The work continues in the next leader epoch, with another call.
         return Ok(led.move_end(context, cut.tail).await);
     }
 
@@ -168,7 +172,8 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
     let epochs = log.view().epochs();
     let end = log.log_end_offset();
     // The stop position must be stored before any marker is written. Report it if there is none, or
-    // if this leader has other mirrored records than the leader that has reported it.
+    // if this leader's mirrored records end elsewhere than those of the leader that has reported it.
+    // The mirrored records are those with a leader epoch below `own_epoch`.
     let stop = match &led.stored.stop {
         Some(stop)
             if machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset =>
@@ -178,7 +183,8 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
         _ => return Err(led.stop(log)),
     };
 
-    // A producer that has got its markers needs no more, so each call finds only the remaining ones.
+    // The markers make the log forget each transactional producer of the source. A producer that has
+    // got its markers needs no more, so each call finds only the remaining ones.
     let mut producers: Vec<_> = log
         .active_producers()
         .map(|(id, entry)| (id, machine::abort_marker_epochs(entry)))

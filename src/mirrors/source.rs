@@ -35,10 +35,13 @@ const ADDRESSES_TRIED_MAX: usize = 32;
 /// Builds the TLS and SASL settings for connections to the source, and loads the files that they
 /// name. `aws` is the broker's identity for Amazon MSK's IAM login. The error contains no secret.
 fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, String> {
+    // Looks up a client setting. All come from the link, except the following.
     let setting = |key: &str| match key {
-        // The broker's own credentials must not be used for another cluster, and a link must not override the broker's
-        // limits.
+        // These two would lead to the broker's own credentials, which must not be used for another
+        // cluster.
         vltava_config::JAAS_FILE | sasl::LISTENER => None,
+        // The URLs and files that a login may read are limited by the broker's Java system properties
+        // and its configuration. A link must not override these limits.
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         sasl::ALLOWED_URLS => config.listener_setting("", None, key),
         _ => link.get(key).map(str::to_owned),
@@ -450,12 +453,14 @@ async fn plan_shared_records(
         _ => Vec::new(),
     };
 
+    // A partition without such a stop keeps nothing.
     plan.keep = (0..ours.partitions.len())
         .map(|index| {
             let shared = stops.get(index).map_or(Point::NOTHING, machine::shared);
             Stored { keep: Some(shared), ..Stored::default() }
         })
         .collect();
+    // Add the offsets at which the kept records begin.
     crate::starts::plan_start_offsets(context, image, source, name, plan)
         .await
         .map_err(source_error)

@@ -27,6 +27,14 @@ use vltava_requests::api::context::Context;
 /// keeps, and which settings it gets. A topic that must not be mirrored gets its own error.
 ///
 /// Each entry of `names` has the topic's name here, and perhaps an explicit name at the source.
+///
+/// What all topics need is read from the source first. Then each topic is refused if:
+///
+/// - its name under the link's prefix would make a second or a circular copy;
+/// - its records are in object storage at the source, and the link does not allow that;
+/// - its masked fields would not be hidden here from the first record on;
+/// - its schema ids mean other schemas here; or
+/// - it is new here, is encrypted at the source, and would not be encrypted here.
 pub(super) async fn plan_all(
     context: &Arc<Context>,
     image: &Image,
@@ -39,10 +47,12 @@ pub(super) async fn plan_all(
         topic_settings::ask(&mut opened.source, &at_source).await.map_err(source_error)?;
     // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
     let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
+    // The source's default encryption key, for topics that do not name one.
     let default_key = encryption_key(&mut opened.source).await.unwrap_or_default();
 
     let config = context.config.load_full();
     let rules = Rules::new(&config, &opened.link);
+    // The local names of the topics that the link mirrors already, by their names at the source.
     let live = live_names(image, link);
 
     // Masks and conflicts depend on the schemas, so compare those of the topics that are new here.
@@ -88,8 +98,8 @@ pub(super) async fn plan_all(
             }
 
             if image.topics.id(name).is_some() {
-                // Never shortens retention yet: until compared with the source's, the local records may be the only
-                // ones.
+                // An existing topic gets no shorter retention yet. Until its records are compared
+                // with the source's, they may be the only copy.
                 let ours = image.configs.topic(name).map(|ours| &**ours);
                 plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
                 return Ok(plan);

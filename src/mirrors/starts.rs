@@ -88,9 +88,10 @@ impl Start {
     /// Follows the source's log start offset, and deletes the local records before it as far as
     /// they are committed.
     ///
-    /// A start that was seen to move is a deletion, and is simply followed. One that was already
+    /// A start that was seen to move is a deletion, and is simply followed. A start that was already
     /// there on connecting may be data loss. It is followed only if the link follows losses, after
-    /// a backup.
+    /// a backup. Both need `policies.follows`: the link syncs the topic's retention settings, and the
+    /// source retains at least as much as this cluster.
     pub(super) async fn adopt(
         &mut self,
         context: &Context,
@@ -98,6 +99,8 @@ impl Start {
         led: &LedPartition,
         policies: &mut Policies,
     ) -> Result<(), Halt> {
+        // `seen` is the source's latest start, and `found` the first on this connection. Each start
+        // is decided on once (`decided`). The log may delete the records below `allowed`.
         let start = self.seen;
         if start > self.decided {
             let has_moved = self.found.is_some_and(|found| start > found);
@@ -124,6 +127,7 @@ impl Start {
             self.decided = start;
         }
 
+        // This runs on every call, since records that were not committed before may be now.
         let allowed = self.allowed;
         led.with_log(move |_, log| {
             log.delete_records(allowed.min(log.view().high_watermark()))?;
@@ -153,11 +157,13 @@ impl Start {
             return report_lost_tail(context, connection, job, latest..end).await;
         }
         if start <= end {
+            // The offset is in range by now, so simply retry.
             return Err(ErrorCode::OffsetOutOfRange.into());
         }
 
         let led = &job.led;
         let now = context.clock.now();
+        // The time by which records expire. It is `None` while nothing may expire.
         let as_of = context.partitions.deletions().expiry_time(&context.clock);
         let inspecting = led.with_log(move |_, log| {
             // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
@@ -196,6 +202,7 @@ impl Start {
                 led.link(context).is_on(FOLLOW_LOSSES),
             ));
         } else {
+            // Keep the records, and continue after a gap. The halt shows the loss, and is retried.
             skip(context, connection, job, end, start..latest).await?;
             Halt::Problem(why.clone())
         };
@@ -222,6 +229,7 @@ impl Start {
         let led = &job.led;
         let view = job.led.replica.view().await?;
         let start = view.log_start_offset();
+        // `seen` is the source's log start offset.
         // Nothing is missing unless the source's log starts before the local one.
         if !(0..start).contains(&self.seen) {
             return Ok(None);
@@ -244,6 +252,8 @@ impl Start {
 
         let ours = Retention::from_log_config(&led.replica.settings().config);
         let theirs = asking::retention(connection, led.source_name()).await?;
+        // The retention that this topic has once the link has synced its settings. If that could have
+        // deleted a record of this age, nothing is wrong.
         let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
             return Ok(Some(start - self.seen));
@@ -276,6 +286,8 @@ pub(super) async fn plan_start_offsets(
     }
 
     let link = mirrors::link(image, &plan.mirror.link).unwrap_or_default();
+    // If the link syncs all retention settings, the topic always follows the source's start.
+    // Otherwise it does so only if the settings that are synced make it keep less than it does now.
     if !retention::is_copied(&link) {
         let overrides = image.configs.topic(name).cloned().unwrap_or_default();
         let ours =

@@ -124,8 +124,10 @@ impl Guard {
         let now = context.clock.now();
         // An empty log has no key whose tombstone it could miss, so its time starts now.
         if is_empty(led) {
+            // `theirs` caches the source's retention settings, and stays valid.
             *self = Self { theirs: self.theirs, ..Self::new(led, now) };
-            // Reports the caught-up time before the first record: a later report would interrupt the initial mirroring.
+            // Have the controller store that time before the first record arrives. A report halts
+            // the partition, so a later one would interrupt the initial mirroring.
             let is_due = must_report(led, &led.progress.lock().caught_up);
             return if is_due { Err(led.request_new_epoch(0)) } else { Ok(()) };
         }

@@ -49,6 +49,8 @@ struct SourceAcls {
 /// cluster: because they are not copied, or are for a group or role that lacks members here.
 async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
+    // `has_groups` says whether this cluster applies ACLs for groups and roles to their members, and
+    // `applies_user_groups` whether either cluster may. Apache Kafka only stores such ACLs.
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let applies_user_groups =
@@ -130,6 +132,7 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         .map(|acl| Acl::clone(acl))
         .collect();
 
+    // `missing` are the ACLs to copy, and `gone` the copies whose original no longer exists.
     let (missing, mut gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
@@ -152,7 +155,8 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         round.outcome.copied += deleted.len() as u64;
     }
 
-    // Hold back each grant that the source restricts by a denial that will not hold here.
+    // Hold back each grant that the source restricts by a denial that will not hold here. Every
+    // grant is compared with every such denial, so the number of pairs is limited.
     if grants.len().saturating_mul(ineffective_denials.len()) > PAIRS_MAX {
         return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
     }
@@ -227,6 +231,7 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
         let request = quotas::alter_request(chunk.to_vec());
         for entry in round.here.ask(&request).await.map_err(in_this_cluster)?.entries {
             let name = entry.entity.into_iter().find_map(|part| part.entity_name);
+            // Counts the change as copied, or notes its error.
             round.count(
                 name.as_deref().unwrap_or("<default>"),
                 entry.error_code,

@@ -185,6 +185,8 @@ async fn read_many(
         let group = OffsetFetchRequestGroup {
             group_id: coordinator.key,
             topics: None,
+            // A tagged field asks the coordinator to leave out the offsets that were copied from the
+            // cluster `except`, so that no offset returns to where it came from.
             unknown_tags: origin_tags(wanted.except),
             ..Default::default()
         };
@@ -242,7 +244,8 @@ async fn write_share(
     }
 }
 
-/// Commits `offsets` for the group `name`, marked with their `origin`. Returns false if the
+/// Commits `offsets` for the group `name`. They are marked with their `origin`, the cluster from
+/// which they are copied, so that they are never copied back there. Returns false if the
 /// coordinator refuses because the group has members, or is of another kind.
 pub(super) async fn write(
     cluster: &mut Cluster,

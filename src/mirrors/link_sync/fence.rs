@@ -59,7 +59,8 @@ impl Fence {
             });
             let request = alter_request(resources.collect());
 
-            // Set before the request, so that it also stays set if the caller's timeout cancels this.
+            // `is_closed` tells the caller that a confirmation has failed. It is set before the
+            // request, so that it also stays set if the caller's timeout cancels this function.
             self.is_closed = true;
             let Ok(Ok(answer)) = timeout(CONFIRM_TIMEOUT, context.controller.send(request)).await
             else {

@@ -112,6 +112,7 @@ pub(super) async fn rewind(
     let image = context.image();
     let filter = link.filter("groups");
     let mut listed = Listed::new();
+    // For each partition, the highest offset that a group may have.
     let ceilings = ceilings(&image, topics);
     let topics_by_name = by_name(topics);
     if !ceilings.is_empty() && !filter.is_empty() {
@@ -129,6 +130,7 @@ pub(super) async fn rewind(
                     Ok(ours) => rewound_offsets(&group, ours, &ceilings, &topics_by_name, written),
                     Err(_) => Offsets::new(),
                 };
+                // Drop the changes for topics whose mirror state has changed since the round began.
                 keep_current(context, fence, &topics_by_name, &mut changes).await?;
 
                 // `Ok(false)` means that the group has members. The other groups are still rewound, and the
@@ -201,10 +203,12 @@ async fn arrived(
         // The response is not needed: the request makes the client learn the leaders.
         round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
 
-        // Offsets synced beyond a truncation point would be mistaken for old ones, and rewound.
+        // Leave out a topic while a failback has truncated only some of its partitions. Offsets that
+        // were synced beyond a truncation point would later be mistaken for old ones, and rewound.
         let ready = chunk.iter().filter(|(topic, _)| {
             !has_truncation_points(&image, topic) || awaits_rewind(&image, topic)
         });
+        // The partitions that need no truncation, each with its state in the metadata.
         let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
         let times =
             stored.keys().map(|partition| (partition.clone(), offsets::LATEST)).collect_map();
@@ -297,6 +301,7 @@ pub(super) async fn copy(
         round.outcome.problem = Some(why);
     }
 
+    // Go on only with the topics that still exist at the source, and were not re-created there.
     let topics = round.confirmed(mirrored).await?;
     let filter = round.link.filter("groups");
     // The last round must read stable offsets: none that an open transaction may still change.
@@ -314,13 +319,15 @@ pub(super) async fn copy(
         listed.entry(kind).or_default().extend(local.remove(&kind).unwrap_or_default());
     }
 
-    // The second pass brings back the offsets of groups that read this cluster's topics at the source.
+    // There are two passes. The first is for the mirrored topics. The second (`is_back`) brings back
+    // the offsets of groups that read this cluster's own topics at the source.
     let (own_topics, source_id) = own_topics(round).await?;
     for (topics, is_back) in [(&topics, false), (&own_topics, true)] {
         if topics.is_empty() {
             continue;
         }
         let arrived = arrived(round, topics, is_back).await?;
+        // The mark that is stored with each copied offset, and tells where it came from.
         let origin = coordinators::origin(&source_id, is_back);
         let renamed = topics
             .iter()
@@ -370,6 +377,7 @@ fn offset_changes(
         let Some(arrived) = scope.arrived.get(&partition) else { continue };
 
         let ours = ours.get(&partition).map(|committed| committed.offset);
+        // The generation counts the mirror's starts. What was copied in an earlier one is ignored.
         let generation = generation(&scope.topics, &partition);
         let last_copied = written.get(group, &partition, generation);
         // An offset in one of this cluster's own topics is copied back only once. If the local one
@@ -379,6 +387,7 @@ fn offset_changes(
         }
 
         let is_copy = (last_copied == ours && !scope.is_back) || has_handed_over;
+        // The new offset is limited to the records that have arrived here.
         if let Some(next) = machine::offset_to_commit(&their_offset, ours, is_copy, *arrived) {
             changes.insert(partition, next);
         } else if ours == Some(their_offset.offset) {

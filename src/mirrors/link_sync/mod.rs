@@ -272,6 +272,8 @@ impl<'a> LinkSync<'a> {
             pause = interval.min(TICK);
 
             let image = self.context.image();
+            // The regular rounds rest while a switch asks for rounds itself, and after all topics
+            // have taken the place of their source.
             if !link_coordinator::is_here(self.context, &image) || self.is_at_rest(&image) {
                 continue;
             }
@@ -292,7 +294,8 @@ impl<'a> LinkSync<'a> {
                 self.round(RoundReason::Interval, &topics).await;
                 last_round_at = Some(Instant::now());
             } else if !truncated.is_empty() {
-                // Skips the rewind if a sync round holds the lock: it rewinds by itself, and must not be undone.
+                // `written` is the lock that sync rounds hold. Skip the rewind if one is running: that
+                // round rewinds by itself, and the offsets that it then copies must not be moved back.
                 if let Ok(written) = self.written.try_lock() {
                     self.rewind(&truncated, &written).await;
                 }

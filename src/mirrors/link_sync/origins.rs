@@ -99,12 +99,15 @@ impl Round<'_> {
         theirs: &BTreeSet<String>,
         ours: &BTreeSet<String>,
     ) -> Result<[BTreeSet<String>; 2], String> {
+        // `side.id` is the source's cluster id, and `origins` has the origin of each item that the
+        // source has itself copied from elsewhere.
         let OriginsAnswer { side, mut origins } = self.origins_at_source(part).await?;
         let image = self.context.image();
         let has_handed_over = self.has_handed_over();
         if has_handed_over {
             origins.retain(|_, origin| *origin != self.context.cluster_id);
         }
+        // The entries that this link has stored for its copies so far.
         let recorded = BTreeMap::from_iter(copies_of_link(&image, &self.link.name, part));
 
         let mut missing = BTreeSet::new();
@@ -119,7 +122,8 @@ impl Round<'_> {
                 missing.insert(item.clone());
             }
             if (has_handed_over || is_missing) && !recorded.contains_key(item.as_str()) {
-                // An item that the source has not copied from elsewhere is its own.
+                // The entry has two lines: the item's origin, and the cluster from which it is copied.
+                // An item that the source has not copied from elsewhere has its origin there.
                 let origin = origin.unwrap_or(&side.id);
                 changes.push((item.as_str(), Some(format!("{}\n{}", origin, side.id))));
             }
@@ -164,7 +168,8 @@ impl Round<'_> {
                 .await
                 .ok()
                 .and_then(|mut response| response.responses.pop());
-            // The second code is that of an earlier release, which stores no origins.
+            // A controller of an earlier release stores no origins, and answers `UNKNOWN_TOPIC_ID`.
+            // That counts as success.
             if !response.is_some_and(|response| {
                 [0, ErrorCode::UnknownTopicId.code()].contains(&response.error_code)
             }) {

@@ -91,6 +91,7 @@ impl Reading {
                 };
                 self.cluster = answer.side.id;
                 self.key_bytes = answer.schemas.len();
+                // The listing is subject to the same size limit as the topic's records.
                 self.check_size(Instant::now())?;
                 State::from_listing(&answer.schemas).map_err(ClientError::Protocol)?
             }
@@ -135,6 +136,7 @@ impl Reading {
         let leader = source.connect_to_leader(name, 0).await?;
         let partition = TopicPartition::new(name, 0);
         loop {
+            // Fails once too much has been read: the whole registry is held in memory.
             self.check_size(Instant::now())?;
             let request =
                 fetch::request([Target::from(&partition).read_from(self.next, FETCH_BYTES)]);
@@ -220,6 +222,8 @@ pub(super) async fn copy(
         .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
 
+    // `source_name` is the name under which the result of the comparison is stored, and `only` has
+    // the fingerprints of the versions that may be copied, if not all may.
     let mut source_name = context_of(&link.name);
     let mut only = None;
     // Without a prefix both clusters have the same subjects, so a schema must not return to its
@@ -258,6 +262,7 @@ async fn store(
     let owner = owner::caller(link);
     let ours = registry.state().await.ok_or(UNREADABLE)?;
 
+    // Each step is the request that would register one version here, or a conflict.
     for (subject, step) in theirs.copies_for(&ours) {
         outcome.seen += 1;
         match step {
@@ -288,6 +293,8 @@ async fn store(
         }
     }
 
+    // The comparison lists the source's versions that this registry still lacks. There is no request
+    // if the registry has stored the same list already.
     let ours = registry.state().await.ok_or(UNREADABLE)?;
     let Some(request) = theirs.comparison_for(&ours, name) else {
         return Ok(ours);

@@ -36,6 +36,7 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     let mirrored_from_here = round.mirrored_at_source().await?.mirrored;
     names.retain(|(name, _)| !mirrored_from_here.contains_key(name));
 
+    // The local names of the topics that the link mirrors already, by their names at the source.
     let renamed = live_names(&round.context.image(), &round.link.name);
     for chunk in names.chunks(BATCH) {
         let image = round.context.image();
@@ -44,6 +45,8 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
             round.outcome.seen += 1;
             let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
             if let Some(id) = image.topics.id(&name) {
+                // The name exists here. It is a "rival" unless it has, or once had, the records of
+                // the source's topic.
                 let rival = describe_rival(&image, &round.link.name, id, *their_id);
                 if rival.is_some() || mirrors::mirror_of(&image, id).is_none() {
                     round.outcome.skipped += 1;
@@ -51,6 +54,7 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
                 if let Some(rival) = rival {
                     round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/join/hub.md, or name it in mirror.topics.exclude."));
                 }
+            // A round starts only so many mirrors, so that it does not delay the sync of offsets.
             } else if round.outcome.copied < STARTS_MAX {
                 missing.push(name);
             }
@@ -102,6 +106,7 @@ fn extent(image: &Image, mirrored: &Mirrored, occasion: RoundReason) -> Extent {
 /// Copies the source's settings to the mirrored `topics`. A topic that is paused, has failed or
 /// fails over gets none with which it would retain fewer records (see [`extent`]).
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
+    // Go on only with the topics that still exist at the source, and were not re-created there.
     let confirmed = round.confirmed(topics).await?;
     let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
     let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;

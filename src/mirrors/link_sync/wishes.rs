@@ -65,6 +65,7 @@ impl<'a> LinkSync<'a> {
     ///
     /// Producers wait during the last round of a switch, so that one syncs only offsets and schemas.
     async fn run_requested_round(&self, previous: &mut Option<Round<'a>>, is_last: bool) -> Ended {
+        // The last round has the same strict rules as the last one before a graceful stop.
         let occasion = if is_last { RoundReason::GracefulStop } else { RoundReason::Rehearsal };
         let mut round = match previous.take() {
             Some(round) => Round { occasion, ..round },

@@ -104,6 +104,8 @@ fn copied_end(
         return Err(why);
     }
 
+    // The fetcher must have checked the log for this very switch, in the present leader epoch, and
+    // must have been caught up with the source a moment ago.
     let is_ready = progress.checked_for == Some((serial, replica.leader_epoch()))
         && context.clock.now() - progress.last_caught_up_at <= SILENCE_MAX_MS;
     match replica.open_view() {

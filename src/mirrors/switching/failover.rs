@@ -52,6 +52,7 @@ pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &Lin
         }
 
         let fencing = async {
+            // Faulty settings count as a TLS error, which gets the longer pause below.
             let settings = source::settings(context, link).await.map_err(ClientError::Tls)?;
             fence(context, &mut source::connect_to_any(link, settings).await?, &due).await
         };
@@ -71,7 +72,7 @@ async fn fence(
     source: &mut Cluster,
     due: &[Mirrored],
 ) -> Result<(), ClientError> {
-    // After a failover, the source's name may lead to another cluster, even to this one.
+    // After a failover, the source's host name may lead to another cluster, even to this one.
     let id = source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
     if due.iter().any(|(_, mirror)| mirror.source_cluster != id) {
         return Err(ClientError::Protocol(format!(

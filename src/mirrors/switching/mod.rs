@@ -89,6 +89,7 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         Question::Logins => {
             reply::<LoginsQuestion>(LoginsAnswer { logins: logins::present(context, &image) })
         }
+        // Which of the other cluster's logins would fail here.
         Question::Admits(AdmitsQuestion(logins_there)) => {
             let refusals =
                 logins_there.iter().filter_map(|login| logins::refusal(context, &image, login));
@@ -99,6 +100,7 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         Question::Ends(EndsQuestion(id)) => {
             reply::<EndsQuestion>(ends::collect(context, &image, &id).await)
         }
+        // Export and import carry the transactional ids from the source to the destination.
         Question::Export(ExportQuestion(id)) => {
             reply::<ExportQuestion>(producers::export(context, &id).await)
         }
@@ -109,6 +111,7 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
             link_sync::wishes::run(context, &link, is_last).await.map_err(|why| invalid(&why))?;
             reply::<SyncQuestion>(Done {})
         }
+        // Makes the schema registry read-only on the side that the clients leave.
         Question::Registry(RegistryQuestion(id, stage)) => {
             set_registry(call, &id, stage).await?;
             reply::<RegistryQuestion>(Done {})

@@ -55,8 +55,8 @@ async fn ask_shards(
 
     let mut answer = ShardsAnswer::default();
     for ((number, epoch), reply) in shards.into_iter().zip(replies) {
-        // Ignore a shard that another broker has taken over: it may hear of the switch before it
-        // hears of that, and its state is out of date.
+        // Ignore a shard that another broker has taken over meanwhile. The shard here may answer
+        // before it learns of that, and its state is out of date.
         if image
             .topics
             .partition(TRANSACTION_TOPIC, number)

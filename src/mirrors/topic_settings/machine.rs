@@ -146,9 +146,12 @@ impl Rules {
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }
 
-    /// The changes that bring a topic with the settings `ours` into line with the source's, as far
-    /// as `extent` allows. A setting that the source does not report stays, and so does one whose
-    /// value this cluster refuses.
+    /// The changes that bring a topic with the settings `ours` into line with the source's. A setting
+    /// that the source does not report stays, and so does one whose value this cluster refuses.
+    ///
+    /// `extent` says how far the topic follows: in `All` settings, in all but those with which it
+    /// would retain less than now (`NoLoss`), or only in those with which it retains more
+    /// (`KeepMore`).
     pub(crate) fn changes(
         &self,
         theirs: &Theirs,
@@ -176,6 +179,7 @@ impl Rules {
                 // Only a deliberate bug, which the simulator must find, takes this arm.
                 _ if is_taken_for_unset(setting) => None,
                 (true, Extent::All) => Some(value.clone()),
+                // `widest` picks the one of two values that retains more records.
                 (true, _) => Some(widest(key, our_value.or(default).unwrap_or(value), value)),
                 (false, Extent::KeepMore) => continue,
                 (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
@@ -186,10 +190,11 @@ impl Rules {
         }
 
         if self.copies_masks(theirs) && self.has_authorizer {
+            // The exceptions, pseudonyms and key tags that refine the masks.
             changes.extend(mask_details(theirs, ours.unwrap_or(&ConfigMap::new())));
         }
-        // Once the topic is masked, changing its strategies needs the right to its tags. A refusal
-        // would then hold up all other changes.
+        // Copy the subject name strategies only while the topic has no masks here. Afterwards that
+        // change needs the right to the topic's tags, and a refusal would hold up all other changes.
         if self.copies_masks(theirs)
             && ours.is_none_or(|ours| masks::tags_in(ours).next().is_none())
         {

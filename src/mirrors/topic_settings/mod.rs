@@ -76,13 +76,15 @@ pub(super) async fn ask(source: &mut Cluster, names: &[String]) -> Result<Answer
         }
     }
 
-    // Ask every broker about a few topics, to learn its defaults.
+    // Ask every broker about a few topics, to learn its defaults. For each retention setting, one
+    // topic that leaves it at the default is enough.
     let samples: BTreeSet<_> =
         RETAINING.into_iter().filter_map(|key| topic_with_default(&topics, key).cloned()).collect();
     let mut defaults = ConfigMap::new();
     let asking = Box::pin(widen_defaults(source, &samples, &mut defaults));
     let is_complete = timeout(DEFAULTS_TIMEOUT, asking).await.unwrap_or(false);
 
+    // Where a topic has no value of its own, take the default that retains the most.
     for theirs in topics.values_mut().flatten() {
         for (key, setting) in theirs {
             if !setting.is_own()
