@@ -80,13 +80,15 @@ pub async fn run(context: Arc<Context>) {
         let now = context.clock.monotonic();
         let active = active_epoch(&context);
         let image = context.image.load_full();
-        // Take the recent load reports that come from the brokers' current registrations.
+        // Take the recent load reports that come from the brokers' current registrations. A report
+        // is valid for three intervals, plus some slack because it waits for a heartbeat.
         let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
         let reports =
             shared.reports_since(oldest, |id| image.cluster.broker(id).map(|broker| broker.epoch));
 
         if active != epoch {
-            // The healer's state is valid only within one epoch of the quorum.
+            // This node has become the active controller, or has ceased to be. The healer's state is
+            // valid only within one epoch of the quorum.
             healer = Healer::default();
             epoch = active;
             is_busy = false;
@@ -115,6 +117,7 @@ pub async fn run(context: Arc<Context>) {
 
         if let Err(code) = carry_out(&context, &image, &step, &mut healer).await {
             tracing::debug!(?code, "the controller has not accepted the healer's changes");
+            // The moves may not have begun, so they may be chosen again.
             healer.interrupted(&step);
             if code == ErrorCode::InvalidConfig {
                 // `write_journal` has been refused. Retrying soon would not help.
@@ -145,7 +148,8 @@ async fn carry_out(
     step: &Step,
     healer: &mut Healer,
 ) -> Result<(), ErrorCode> {
-    // A new controller's image may have lacked the latest moves; a journal built on that image would lose them.
+    // The image of a new controller may have lacked the latest moves, and a journal built on that
+    // image would lose them. So give up this round if the journal has changed since.
     if journal_of(&context.image.load()) != journal_of(before) {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
@@ -245,6 +249,7 @@ async fn reassign(
         partitions,
         ..Default::default()
     });
+    // A healer's move replaces a replica, so the controller is to refuse one that changes their number.
     let request = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: false,
         topics: topics.collect(),

@@ -126,8 +126,9 @@ fn fullest(context: &Context, logs: &LogManager) -> Option<(usize, u64, u64)> {
         }
         let Ok(volume) = rustix::fs::statvfs(dir.path()) else { continue };
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        // `f_bavail` counts the free blocks that any user may take, and `f_bfree` all free blocks.
         let free = if dir.room().check_whether_full() { 0 } else { bytes(volume.f_bavail) };
-        // As df counts: the blocks that only root may use are neither used nor free.
+        // As `df` counts: the blocks that only root may use are neither used nor free.
         let total =
             bytes(volume.f_blocks.saturating_sub(volume.f_bfree.saturating_sub(volume.f_bavail)));
         volumes.push((index, total, total.saturating_sub(free)));

@@ -88,6 +88,8 @@ impl<'a> Chooser<'a> {
             })
             .collect();
 
+        // For each broker, the produce rate of the replicas that are already moving to it. That
+        // traffic takes part of the throttle, which limits further moves to the broker.
         let mut inflow: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (topic_partition, moving) in &view.moving {
             for to in &moving.adding {
@@ -195,6 +197,7 @@ impl<'a> Chooser<'a> {
 
         lost.sort_by_key(|(index, from, _)| {
             let (_, partition) = self.partitions[*index];
+            // How many more replicas in sync the partition can lose before producers are refused.
             let spare = partition.in_sync.len() as i64 - partition.min_in_sync as i64;
             // Among equals, small partitions come first. And a replica on an unregistered broker
             // comes before the partition's others, which cannot move while it names such a broker.
@@ -202,10 +205,12 @@ impl<'a> Chooser<'a> {
         });
 
         for (index, from, cause) in lost {
+            // A partition is free unless it is moving already, is excluded, or rests after a failure.
             if self.is_at_limit() || !self.is_free(index) {
                 continue;
             }
             match self.replacement(index, from) {
+                // Choose the move if the throttle lets it complete beside the others to that broker.
                 Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
                 // The move is postponed until the target broker has completed other moves.
                 Ok(_) => {}
@@ -238,7 +243,7 @@ impl<'a> Chooser<'a> {
             );
         }
 
-        // Prefer a broker that the partition has not left lately.
+        // Prefer a broker that the partition has not left lately, which `admits` checks.
         let fits = |to: NodeId| {
             self.disks.has_room(to, partition.bytes) && self.placement.may_replace(index, from, to)
         };
@@ -299,6 +304,7 @@ impl<'a> Chooser<'a> {
             let used = format!("{} % used", load.used * 100 / load.total.max(1));
             self.stuck.push(Line::new(Kind::Stuck, reason, used));
         }
+        // While replicas are still moving off the disk, its usage may change, so look again.
         self.disks.is_settling(from)
     }
 
@@ -356,6 +362,9 @@ impl<'a> Chooser<'a> {
         for (_, from) in sources {
             let fits = |index: usize| {
                 let (topic_partition, _) = self.partitions[index];
+                // A replica that came to this broker within the last day stays. Otherwise it may move
+                // if its partition is fully in sync, if `to` has room and has not given it away
+                // lately, and if the throttle lets the move complete.
                 let past = self.memory.past_moves(topic_partition);
                 let has_just_come = past.iter().any(|past| past.reached == Some(from));
                 !has_just_come
@@ -422,7 +431,8 @@ impl<'a> Chooser<'a> {
             }
 
             // A handover gives the leadership to another replica. It moves only the traffic that a
-            // leader has beyond a follower's.
+            // leader has beyond a follower's, which is none if `from` does not lead. The gain is how
+            // much the busier of the two brokers is relieved, or `None` if that is too little.
             let as_leader = false;
             let leader_rate = rate - traffic.replica_rate(topic_partition, count, as_leader);
             for &to in

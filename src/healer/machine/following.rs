@@ -73,7 +73,8 @@ impl Healer {
         let partition = view.layout.partitions.get(&planned.topic_partition);
         let progress =
             self.progress.entry(planned.topic_partition.clone()).or_insert(Progress::new(now));
-        // Before the first load report the lag reads as 0.
+        // `least` is the lowest lag so far, with its time. A lag of 0 does not count, since that is
+        // what it reads before the first load report.
         let (least_lacking, _) = progress.least;
         if lacking > 0 && lacking < least_lacking {
             progress.least = (lacking, now);
@@ -107,13 +108,14 @@ impl Healer {
         step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
 
         let Some(obstacle) = obstacle else { return };
-        // A reassignment without replicas cancels the move. It is sent in each run until that
-        // shows, but counted and logged only once.
+        // A reassignment without replicas cancels the move. It is sent in each run until the metadata
+        // shows the cancellation, but counted and logged only once.
         step.reassign.push((planned.topic_partition.clone(), None));
         if !progress.is_cancelled {
             progress.is_cancelled = true;
-            // `memory` keeps the partition from being sent to that broker again soon.
             self.cancelled += 1;
+            // Remember the target as a broker that the partition has left, so that it is not sent
+            // there again soon.
             self.memory
                 .add(&planned.topic_partition, Past { at: now, left: planned.to, reached: None });
             self.note(

@@ -85,6 +85,10 @@ pub struct Healer {
 
 impl Healer {
     /// Decides the healer's next actions. `view` must reflect all changes made by earlier calls.
+    ///
+    /// 1. Notes the state of the brokers, and follows the moves under way.
+    /// 2. Chooses new moves, unless there is a reason to wait.
+    /// 3. Updates the journal and the status.
     pub fn step(&mut self, view: &View, settings: &Settings, now: Millis) -> Step {
         self.now = now;
         self.memory.expire(now);
@@ -94,7 +98,8 @@ impl Healer {
         let mut disks = Disks::new(view, settings);
         let mut moves = self.follow(view, &disks, &mut step);
 
-        // The disk reports show neither the running moves nor those that have only just ended.
+        // The disk reports show neither the running moves nor those that have ended within `lag_ms`.
+        // So add the effects of both to the disks' usage.
         let running =
             moves.iter().map(|running| (&running.topic_partition, running.from, running.to));
         for (topic_partition, from, to) in running.chain(self.memory.latest(now - settings.lag_ms))
@@ -119,6 +124,7 @@ impl Healer {
 
         // The journal is written only if it has changed.
         let mut journal = Journal { moves, ..Journal::default() };
+        // The next controller also learns which brokers are gone, and which are being filled.
         if settings.level == Level::On {
             journal.gone = self.gone.clone();
             journal.filling = self.filling.clone();
@@ -161,17 +167,19 @@ impl Healer {
         let leaving = view.moving.values().flat_map(|moving| &moving.removing);
         let brokers_with_replicas: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
 
-        // A broker that is down keeps the time at which it was first seen so.
+        // Note a broker that has just come back: during a rolling restart, another one goes down next.
         if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
             self.returned = Some((*id, now));
         }
+        // A broker that is down keeps the time at which it was first seen so.
         self.down_since = brokers_with_replicas
             .iter()
             .filter(|id| !layout.serves(**id))
             .map(|id| (*id, self.down_since.get(id).copied().unwrap_or(now)))
             .collect_map();
 
-        // The journal names the brokers that an earlier controller has already counted as gone.
+        // A broker is gone once it has been down for `gone_ms`. The journal names the brokers that an
+        // earlier controller has already counted as gone.
         self.gone = self
             .down_since
             .iter()
@@ -190,7 +198,8 @@ impl Healer {
             .map(|id| (*id, self.failed_since.get(id).copied().unwrap_or(now)))
             .collect_map();
 
-        // Read `filling` from the journal only on the first run: later it would re-add a broker that has enough.
+        // `filling` has the brokers that are getting their share of replicas. Take it from the journal
+        // only on the first run: later that would add a broker again that has enough by now.
         if !self.has_begun {
             self.has_begun = true;
             self.filling.extend(&view.journal.filling);
@@ -282,7 +291,8 @@ impl Healer {
         running: &[Move],
         lines: &mut Vec<Line>,
     ) -> Vec<Choice> {
-        // Relief starts above the disk limit, and goes on until the disk is a margin below it.
+        // `relieving` has the brokers from whose fullest disk replicas are moved away. That starts
+        // above the disk limit, and goes on until the disk is a margin below it.
         let ids = view.layout.brokers.keys().copied();
         self.relieving.extend(ids.filter(|id| disks.stays_full(*id)));
         self.relieving.extend(
@@ -302,6 +312,7 @@ impl Healer {
         self.uneven_since = is_uneven_now.then_some(self.uneven_since.unwrap_or(now));
         let is_uneven = self.uneven_since.is_some_and(|since| now - since >= settings.window_ms);
 
+        // Moves that are only suggested are limited just by the length of the status.
         let limit = match settings.level {
             Level::On => settings.moves_max.saturating_sub(running.len()),
             _ => LISTED_MAX,
@@ -318,7 +329,8 @@ impl Healer {
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
         chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
-        // Keep brokers in `filling` while moves run: a partition that is moving now may be a candidate later.
+        // `filling` has the brokers that are getting their share of replicas. Keep them there while
+        // any move runs: a partition that is moving now may be a candidate later.
         let is_quiet = running.is_empty() && chooser.choices.is_empty();
         self.filling.retain(|id| chooser.fill(*id) || !is_quiet);
         if is_uneven && chooser.choices.is_empty() {

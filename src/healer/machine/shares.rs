@@ -26,6 +26,7 @@ impl Shares {
     /// Returns the brokers that accept replicas and have less than half the average replica count,
     /// except those that were emptied on purpose. Remembers the counts for the next call.
     pub(super) fn far_below(&mut self, layout: &Layout) -> Vec<NodeId> {
+        // The number of replicas on each broker.
         let mut held = BTreeMap::<NodeId, usize>::new();
         for id in layout.partitions.values().flat_map(|partition| &partition.replicas) {
             *held.entry(*id).or_default() += 1;
@@ -53,6 +54,7 @@ impl Shares {
                 self.emptied.insert(*id);
             }
         }
+        // Updated only now, because the loop above needs the brokers that were down at the last call.
         self.down = self.held.keys().copied().filter(|id| !layout.serves(*id)).collect();
 
         // With very few replicas a broker is empty by chance.
