@@ -71,7 +71,9 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
     plan
 }
 
-/// Takes the steps in this file's header, for a layout whose partitions all have leaders.
+/// Takes the steps in this file's header, for a layout whose partitions all have leaders. The `goal`
+/// names the brokers to fill (`onto`) and those to empty (`off`). If it names none, the whole
+/// cluster is rebalanced.
 fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
     // The brokers that may take replicas. A cordoned one may not, unless it is to be filled: it is
     // about to be stopped, or was emptied.
@@ -112,6 +114,7 @@ fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
     }
     leaders::spread(&mut partitions, &reorderable, &receivers);
 
+    // The plan lists only the partitions whose replicas, or their order, have changed.
     let stuck = stuck.iter().map(|index| partitions[*index].name.clone()).collect();
     let targets = partitions
         .into_iter()

@@ -77,6 +77,7 @@ impl<'a> Placement<'a> {
             let replicas = partition.replicas.clone();
             let bytes = partition.bytes;
             let lagging = partition.lagging();
+            // The most replicas of this partition that one rack may get, judged before any move.
             let limit = racks.limit(&replicas);
             placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
         }
@@ -298,8 +299,8 @@ impl<'a> Placement<'a> {
                 if let Some(index) = self.choose(from, to, |_| true) {
                     return Some((index, from, to));
                 }
-                // If the rack rules forbid every move to this broker, they do so for its whole
-                // rack.
+                // No replica can move to this broker. If the rack rules alone forbid every move, they
+                // do so for its whole rack, whose other brokers need not be tried.
                 let harms_spread = self
                     .indices(from)
                     .into_iter()
@@ -334,6 +335,8 @@ impl<'a> Placement<'a> {
             // How far both brokers would be from the average after the move.
             let imbalance =
                 (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
+            // How many more replicas of the topic the source has than the target. The `+ 1` lets equal
+            // counts rank above a target that has more, since the difference stops at 0.
             let topic_surplus =
                 (source.replicas_of(topic) + 1).saturating_sub(target.replicas_of(topic));
             // Imbalances count as similar in steps of 5 % of the average.
