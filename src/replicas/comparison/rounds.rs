@@ -49,7 +49,8 @@ impl Comparer {
                         answer = self.compare(&replica, false) => if let Answer::Unknown(why) = answer {
                             tracing::warn!(partition = %replica.name, why, "the replicas could not be compared in this round");
                         },
-                        // Cancelled if the rounds are switched off, or the replica leaves this broker.
+                        // Cancelled if the rounds are switched off, or the replica leaves this
+                        // broker.
                         () = self.until_unwanted(id) => {}
                     }
                 }

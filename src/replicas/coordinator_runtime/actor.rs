@@ -300,8 +300,8 @@ impl<M: Machine> Shard<M> {
         if self.spec.image.load().provenance.offset != self.image_offset {
             self.apply_image(&self.spec.image.load_full(), ctx);
         }
-        // With fewer replicas in sync than `min.insync.replicas`, the append would fail, and with it
-        // the whole shard. So refuse the request before the machine has changed its state.
+        // With fewer replicas in sync than `min.insync.replicas`, the append would fail, and with
+        // it the whole shard. So refuse the request before the machine has changed its state.
         if M::writes(&ask.request) && !self.spec.replica.has_enough_in_sync() {
             return Work::Ask(ask).refuse(ErrorCode::CoordinatorNotAvailable);
         }
@@ -490,9 +490,9 @@ impl<M: Machine> Shard<M> {
 
     /// Fires the state machine's timers that are due, and carries out its decisions.
     ///
-    /// No timer fires while a transactional append is under way, because nothing else may be written
-    /// until the offset of that append is known. This function is called again right after such an
-    /// append, since under load the runtime's own timer may fire late.
+    /// No timer fires while a transactional append is under way, because nothing else may be
+    /// written until the offset of that append is known. This function is called again right after
+    /// such an append, since under load the runtime's own timer may fire late.
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.now();
         let due = self.spec.clock.monotonic();

@@ -62,7 +62,8 @@ impl<M: Machine> Shard<M> {
             let image = spec.image.load_full();
             let mut machine = (spec.machine)(&image);
             let replayed = replay(&spec, &mut machine).await;
-            // Clients retry at once. Without a pause, a damaged partition would be reread constantly.
+            // Clients retry at once. Without a pause, a damaged partition would be reread
+            // constantly.
             if matches!(replayed, Err(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)) {
                 tokio::time::sleep(DAMAGE_PAUSE).await;
             }

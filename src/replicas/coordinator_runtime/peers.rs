@@ -60,9 +60,9 @@ impl Peers {
                 Ok(response) => break response,
                 // The broker is slow but alive: go on waiting for the same response.
                 Err(_) if self.address(node).is_some() => {}
-                // The broker is no longer alive. Stop waiting, since other brokers take over its work.
-                // Also discard what it has not received yet. If it woke up and led again, a late
-                // transaction marker could end the producer's next transaction.
+                // The broker is no longer alive. Stop waiting, since other brokers take over its
+                // work. Also discard what it has not received yet. If it woke up and led again, a
+                // late transaction marker could end the producer's next transaction.
                 Err(_) => {
                     self.connections.give_up(&address);
                     return Err(ErrorCode::BrokerNotAvailable);

@@ -187,7 +187,8 @@ impl<M: Machine> Shard<M> {
         ctx: &mut Context<Self>,
         on_outcome: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Deferred<M> + 'static,
     ) {
-        // A second channel reports the write itself, so that the shard need not wait for the commit.
+        // A second channel reports the write itself, so that the shard need not wait for the
+        // commit.
         let (written, written_receiver) = oneshot::channel();
         if self.send(Append { written: Some(written), ..append }).is_err() {
             return self.fail(ctx, "the partition does not accept appends");

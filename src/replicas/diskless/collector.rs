@@ -147,7 +147,8 @@ impl Diskless {
         // The "cost" is the memory that a batch takes in the buffer until it is handed over.
         let cost = batch.records().len() + BATCH_COST;
         let mut state = self.collected.lock();
-        // An empty buffer takes any batch. Otherwise a batch larger than the buffer would never pass.
+        // An empty buffer takes any batch. Otherwise a batch larger than the buffer would never
+        // pass.
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
             // Remember the refusal, so that the producer's later batches do not overtake this one.
             state.gaps.lose(batch.partition(), &header, Instant::now());

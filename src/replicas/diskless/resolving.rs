@@ -165,8 +165,9 @@ impl Diskless {
                 if !reference.restore(batch.header(), real, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
-                    // Drop the object from the cache, and download it again after a backoff. Its other
-                    // batches may be intact, so their readers get the retriable `Unavailable`.
+                    // Drop the object from the cache, and download it again after a backoff. Its
+                    // other batches may be intact, so their readers get the retriable
+                    // `Unavailable`.
                     let pause = archive::Error::Unavailable(error.to_string());
                     self.cache.lock().fail(object, pause, Instant::now());
                     return Err(error);
@@ -312,7 +313,8 @@ impl Diskless {
         };
 
         // Read only one batch at first: a limit of one byte yields exactly one. That batch nearly
-        // always has the record. More are needed only if its matching records precede the log start.
+        // always has the record. More are needed only if its matching records precede the log
+        // start.
         let mut from = candidate.offset.max(view.log_start_offset());
         let end = view.log_end_offset();
         let mut max_bytes = 1;

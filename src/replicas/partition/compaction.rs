@@ -171,7 +171,8 @@ impl Compaction {
         let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
         let view = self.replica.view().await?;
         let below = self.candidate.first_uncleanable;
-        // Store the recovery point first, so that no check after a crash begins inside a new segment.
+        // Store the recovery point first, so that no check after a crash begins inside a new
+        // segment.
         self.checkpoint_recovery_point().await?;
 
         loop {

@@ -118,8 +118,8 @@ impl History {
             return cut(log);
         }
 
-        // `kind` is `Aside` if `acks=all` may have acknowledged the records, which raises the alarm.
-        // `from` may lie after `offset`, if the first records need not be saved.
+        // `kind` is `Aside` if `acks=all` may have acknowledged the records, which raises the
+        // alarm. `from` may lie after `offset`, if the first records need not be saved.
         let (kind, from) = self.judge(log, offset, why);
         let end = log.log_end_offset();
         // `keep_outside` saves the records before `head` and those from `from` on. So `MAX` saves

@@ -91,7 +91,8 @@ impl Surveyor {
         if inherited.is_some() && replica.settings().is_mirrored {
             inherited = None;
         }
-        // Ask inside the partition's actor, so that any append of an earlier epoch is written first.
+        // Ask inside the partition's actor, so that any append of an earlier epoch is written
+        // first.
         let asked = replica
             .device()
             .unless_stuck(replica.with_log(move |log| reliable_end(log, epoch, inherited)))
@@ -103,9 +104,13 @@ impl Surveyor {
         // An unusable log that is known to be the best must not be passed over without an operator.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
         let holding = match asked {
+            // A replica that has damage, or cannot serve now, loses to another with the same end.
             Ok(Ok(end)) if !replica.is_offline() => {
-                // A replica that has damage, or cannot serve now, loses to another with the same end.
-                if self.serves_all(replica) { Holding::Log(end) } else { Holding::Unserved(end) }
+                if self.serves_all(replica) {
+                    Holding::Log(end)
+                } else {
+                    Holding::Unserved(end)
+                }
             }
             // `lacks_kept`: the topic was restored by an undo, and this replica's records were
             // gone.

@@ -466,8 +466,8 @@ impl Machine {
                 self.proposed = None;
                 self.is_recovering = false;
                 // The controller has received the report on inherited records, so they may be
-                // committed. Do not wait for the metadata to show the report: a Kafka controller, or
-                // one of an earlier release, does not store it.
+                // committed. Do not wait for the metadata to show the report: a Kafka controller,
+                // or one of an earlier release, does not store it.
                 self.note_reported(sent.inherited);
                 false
             }

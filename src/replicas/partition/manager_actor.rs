@@ -466,8 +466,8 @@ impl PartitionManager {
         let id = replica.id;
 
         // A replica that has no log of its own may adopt an old one, and then goes to the log
-        // directory of that log. The old log is a stray (a directory that was set aside), or the one
-        // that `vltava undo` has kept of the deleted topic that this topic restores.
+        // directory of that log. The old log is a stray (a directory that was set aside), or the
+        // one that `vltava undo` has kept of the deleted topic that this topic restores.
         let wants_stray = self.wants_stray(replica, image, registration);
         replica.takes_stray.store(wants_stray, Ordering::Release);
         let stray = if wants_stray {
@@ -477,7 +477,8 @@ impl PartitionManager {
         };
         let home = match stray {
             Some(stray) if !self.has_found(name, id) => {
-                // A directory of this name on another disk is not this replica's, and becomes a stray.
+                // A directory of this name on another disk is not this replica's, and becomes a
+                // stray.
                 self.places.disown(name, stray.log_dir);
                 Home::Named(stray.log_dir)
             }

@@ -223,9 +223,10 @@ impl MoveTask {
 
         if !self.moving.resumed {
             // Create the empty copy now, since the move may wait long for its turn. If the node
-            // restarts meanwhile, it finds the copy and continues the move. An error is ignored: the
-            // first attempt meets it again, and handles it. One copy is created at a time, because
-            // thousands of moves may begin at once, and would keep all other work from the disk.
+            // restarts meanwhile, it finds the copy and continues the move. An error is ignored:
+            // the first attempt meets it again, and handles it. One copy is created at a time,
+            // because thousands of moves may begin at once, and would keep all other work from the
+            // disk.
             let _permit = self.creating.acquire().await;
             drop(self.open_copy().await);
         }
@@ -265,8 +266,8 @@ impl MoveTask {
                 }
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "moving the replica failed; trying again");
-                    // The move may keep failing for a long time. Until the next attempt has caught up,
-                    // the controller is told again that the replica is in its old directory.
+                    // The move may keep failing for a long time. Until the next attempt has caught
+                    // up, the controller is told again that the replica is in its old directory.
                     self.moving.set_announced(false);
                     tokio::time::sleep(BACKOFF).await;
                 }

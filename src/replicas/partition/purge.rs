@@ -110,9 +110,9 @@ fn erase_folders(
             continue;
         }
 
-        // A deleted or stray directory is erased whole, unless its topic was deleted after the order
-        // and can still be restored. In all other directories, only the folders from before the
-        // order are erased. Each entry of `to_erase` is a path and the time of its deletion.
+        // A deleted or stray directory is erased whole, unless its topic was deleted after the
+        // order and can still be restored. In all other directories, only the folders from before
+        // the order are erased. Each entry of `to_erase` is a path and the time of its deletion.
         let is_later = deletion.is_some_and(|(_, act)| act.time > time);
         let mut to_erase = match directory.kind {
             Directory::Stray(_) | Directory::Deleted(_) if !is_later => {

@@ -89,7 +89,8 @@ impl ReplicaSettings {
     ) -> records::Options<'a> {
         let config = &self.config;
         // The limits on unpacked sizes guard against decompression bombs. Unless the topic sets
-        // `max.decompressed.message.bytes`, a record may unpack to a multiple of `max.message.bytes`.
+        // `max.decompressed.message.bytes`, a record may unpack to a multiple of
+        // `max.message.bytes`.
         let max_record_bytes = match config.max_decompressed_message_bytes {
             DECOMPRESSED_DEFAULT => scaled_bytes(config.max_message_bytes, RECORD_RATIO_MAX),
             chosen => scaled_bytes(chosen, 1),

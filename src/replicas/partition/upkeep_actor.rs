@@ -309,8 +309,8 @@ impl Round {
             if index % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            // A log that is not open is opened only if files of it are due for removal, or if it has
-            // records to which retention or encryption applies.
+            // A log that is not open is opened only if files of it are due for removal, or if it
+            // has records to which retention or encryption applies.
             let is_needed = self.due.contains(&replica.id) || replica.open_view().is_some();
             if !is_needed && !self.must_open(replica).await {
                 continue;
@@ -330,6 +330,7 @@ impl Round {
                 // Success, or a stuck disk, which has already been reported.
                 Ok(Ok(Ok(())) | Err(_)) => {}
                 // A full directory gets upkeep every second, so its failures would flood the log.
+                // A log that does not open there has already been reported.
                 Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
                 Ok(Ok(Err(code))) => {
                     tracing::warn!(partition = %replica.name, %code, "log maintenance failed");
@@ -427,8 +428,8 @@ impl Round {
                 flush(replica.clone(), task, metrics, clock).await
             }
             Ok(None) => Ok(()),
-            // An earlier sync has failed on a full disk, and the kernel may have dropped its data. So
-            // write the unsynced files again. The next round syncs them.
+            // An earlier sync has failed on a full disk, and the kernel may have dropped its data.
+            // So write the unsynced files again. The next round syncs them.
             Err(error) if error.is_shortage() => replica.exchange_log(rewrite_unsynced()).await,
             Err(error) => {
                 tracing::error!(partition = %replica.name, %error, "the log cannot be synced");

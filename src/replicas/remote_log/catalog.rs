@@ -64,7 +64,8 @@ impl Catalog {
         self.next_offset = offset + 1;
         match record {
             RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
-                // A new segment must begin in the state `Started`. `restore` adds it to the catalog.
+                // A new segment must begin in the state `Started`. `restore` adds it to the
+                // catalog.
                 if record.remote_log_segment_state == RemoteSegmentState::Started as i8 {
                     self.restore(record);
                 }

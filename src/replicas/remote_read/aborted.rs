@@ -118,7 +118,8 @@ impl Remote {
         let mut aborted = Vec::new();
         // All markers below this offset are known. The first batch may begin before the log does.
         let mut next = fetched.from.max(from);
-        // If all transactions of the batches end within them (`are_ended`), no later marker matters.
+        // If all transactions of the batches end within them (`are_ended`), no later marker
+        // matters.
         while !fetched.are_ended || next < fetched.to {
             if next >= self.view.local_start_offset() {
                 let view = self.view.clone();

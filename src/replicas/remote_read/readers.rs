@@ -225,7 +225,8 @@ impl Readers {
             tier.metrics.tiering.fetch_throttled(throttle_ms, tier.clock.monotonic());
             return Err(throttle_ms);
         }
-        // Take a place in the queue, unless `remote.log.reader.max.pending.tasks` reads wait already.
+        // Take a place in the queue, unless `remote.log.reader.max.pending.tasks` reads wait
+        // already.
         let admitted = self.admit(tier).ok_or(FULL_MS)?;
 
         // Reserve memory for the result, and register the read so that later requests find it.

@@ -148,8 +148,9 @@ impl Remote {
         (from, up_to): (Offset, Offset),
         max_bytes: usize,
     ) -> Result<Bytes, Error> {
-        // The wanted batch begins at the byte `wanted_position`. The check may have to begin a batch
-        // earlier, at `position`. No batch from there on may begin before the offset `lowest`.
+        // The wanted batch begins at the byte `wanted_position`. The check may have to begin a
+        // batch earlier, at `position`. No batch from there on may begin before the offset
+        // `lowest`.
         let Span { position, lowest, wanted_position, wanted_size } =
             self.locate(piece, from).await?;
         // The bytes before the wanted batch, which are only checked.

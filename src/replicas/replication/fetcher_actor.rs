@@ -175,8 +175,8 @@ impl Fetching {
     async fn run(mut self) {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
-        // Reuse one timer, since one per request would cost a system call. It is moved to an earlier
-        // deadline at once, but to a later one only after it has fired.
+        // Reuse one timer, since one per request would cost a system call. It is moved to an
+        // earlier deadline at once, but to a later one only after it has fired.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_at = None;
         // Appends are polled in this loop, since a task for each would cost more than the append.
@@ -457,8 +457,8 @@ async fn change_log(
     } else {
         None
     };
-    // Records that are truncated or deleted are kept for a while, counted from this time. So it must
-    // not come from a clock that is behind, which `stamp` corrects by the other nodes' clocks.
+    // Records that are truncated or deleted are kept for a while, counted from this time. So it
+    // must not come from a clock that is behind, which `stamp` corrects by the other nodes' clocks.
     let now = if task.truncates() || task.deletes() {
         spec.table.deletions().stamp(&spec.clock)
     } else {

@@ -130,8 +130,8 @@ pub(crate) fn carry_out(
             if (before.end, before.epoch) == (after.end, after.epoch) {
                 return follow(log, &before, &records, leader, leader_epoch, start);
             }
-            // The log has moved on: the fetcher that had the partition before may have appended. Drop
-            // the records, and take over only the leader's high watermark and log start.
+            // The log has moved on: the fetcher that had the partition before may have appended.
+            // Drop the records, and take over only the leader's high watermark and log start.
             sync_if_due(log, now)?;
             adopt(log, leader, start)?;
         }
@@ -180,8 +180,9 @@ fn follow(
     if before.is_doubtful {
         cut_doubtful(log, before, history, now)?;
     }
-    // This log has uncommitted records and ends where the leader's begins, so the leader has deleted
-    // the epochs that would show a difference. Empty the log, unless this replica may be elected.
+    // This log has uncommitted records and ends where the leader's begins, so the leader has
+    // deleted the epochs that would show a difference. Empty the log, unless this replica may be
+    // elected.
     if !history.is_complete && cannot_be_compared(log, leader, leader_epoch) {
         start.restart(log)?;
     }
@@ -201,8 +202,8 @@ fn follow(
             return fetch_again(log, from, history, now);
         }
 
-        // The leader has removed some tombstones already, so this log will lack them too. Store from
-        // which offset on it has all of them.
+        // The leader has removed some tombstones already, so this log will lack them too. Store
+        // from which offset on it has all of them.
         let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
         log.before_copying(
             complete_from,
@@ -328,7 +329,8 @@ fn has_unproven_tail(
     // A follower lacks committed records if it ends below the leader's high watermark. But a leader
     // that has just started has an outdated high watermark. So it is also safe to cut a follower
     // that is out of sync and must stay so, because it has not reached the leader's epoch. That
-    // counts only for the first answer in the epoch: later ones would cut the same records for ever.
+    // counts only for the first answer in the epoch: later ones would cut the same records for
+    // ever.
     let is_before_leader = next_epoch < leader_epoch && !history.is_mirrored;
     let stays_out =
         !history.is_complete && is_before_leader && log.followed_epoch() != leader_epoch;
@@ -376,8 +378,8 @@ fn gap_in(
         compacted_to: log.view().compacted_to(),
         // A transaction from an earlier leader that is open here. Its marker may be in the gap.
         open_before_leader: log.open_before_leader(leader_epoch),
-        // The leader has all tombstones and markers from this offset on. `is_stored` says whether it
-        // remembers that offset across restarts.
+        // The leader has all tombstones and markers from this offset on. `is_stored` says whether
+        // it remembers that offset across restarts.
         complete_from: leader.complete_from,
         is_stored: leader
             .removals

@@ -12,8 +12,9 @@
 //!               ╰── Delayed ◀── any error ─┤
 //!                                          ╰─ FENCED_LEADER_EPOCH ──▶ Outdated, until the metadata is newer
 //! ```
-//! `Writing` is `Busy` with an append. A *round* is the number of a fetch request. Over a long round
-//! trip the fetcher *streams*: it sends further requests before the earlier ones are answered.
+//! `Writing` is `Busy` with an append. A *round* is the number of a fetch request. Over a long
+//! round trip the fetcher *streams*: it sends further requests before the earlier ones are
+//! answered.
 //!
 //!
 //! # What must stay true
@@ -514,7 +515,8 @@ impl Machine {
             None => {}
             Some(ErrorCode::FencedLeaderEpoch) => return self.enter(id, Phase::Outdated),
             Some(ErrorCode::OffsetOutOfRange) => {
-                // The partition waits while the fetcher asks the leader for its first and last offset.
+                // The partition waits while the fetcher asks the leader for its first and last
+                // offset.
                 self.enter_busy(id, Phase::Busy, now);
                 return self.out_of_range.push(id);
             }
@@ -543,7 +545,8 @@ impl Machine {
         let after = partition.position;
         let records = data.records.unwrap_or_default();
         partition.lag = Some((leader.high_watermark - after.end).max(0));
-        // A replica that lags may have to be throttled, which a stream does not do. So end any stream.
+        // A replica that lags may have to be throttled, which a stream does not do. So end any
+        // stream.
         self.stop_reason.note(leader.high_watermark > after.end, "a replica lags");
 
         // Without records, the log needs a job in only three cases: to adopt the leader's offsets,

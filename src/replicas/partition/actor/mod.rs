@@ -257,7 +257,8 @@ impl PartitionActor {
         }
 
         // Forget which transactions were just verified: once their records are written, the log
-        // knows them. If the log rejects a batch instead, the producer's retry must be verified anew.
+        // knows them. If the log rejects a batch instead, the producer's retry must be verified
+        // anew.
         self.verifying.written();
         // A test can make the actor pause or panic here.
         #[cfg(debug_assertions)]
@@ -272,7 +273,8 @@ impl PartitionActor {
             } else {
                 now
             };
-            // Wake the other threads first, if copying the records will keep this thread busy for long.
+            // Wake the other threads first, if copying the records will keep this thread busy for
+            // long.
             before_copying(group.iter().map(|append| append.records.len()).sum());
             let written = log.append_as_leader(&mut group, epoch, time);
             // The producers get their errors from `group`, where the log has put each result.

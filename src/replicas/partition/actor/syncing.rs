@@ -46,7 +46,8 @@ impl PartitionActor {
             // The log has failed and cannot be synced, so the actor must restart. Some batches of
             // the group may be in the log even so, if they were written before a segment roll. The
             // next actor syncs and commits those, so their fate is still open. Therefore only the
-            // appends that failed are answered. The other callers see their channel closed, and retry.
+            // appends that failed are answered. The other callers see their channel closed, and
+            // retry.
             for answer in written.answers {
                 if answer.result.is_err() {
                     answer.send();

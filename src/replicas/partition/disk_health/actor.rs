@@ -81,8 +81,9 @@ impl DiskWatch {
         }
 
         // Appends for a "stalled" disk are refused at once. A blocked disk counts as stalled if it
-        // has been found to hang, or already before that if another disk of this node works: waiting
-        // requests would hold up the partitions of that disk, which share their connections.
+        // has been found to hang, or already before that if another disk of this node works:
+        // waiting requests would hold up the partitions of that disk, which share their
+        // connections.
         let has_working = blocked.contains(&true) && has_working_disk(&config, &logs, &blocked);
         for ((disk, device), is_blocked) in
             self.disks.iter().zip(logs.devices().iter()).zip(blocked)

@@ -71,7 +71,8 @@ impl Watch {
         self.troubled.retain(|id, trouble| {
             let Some(replica) = spec.table.get(id) else { return false };
             let Some(obstacle) = replica.obstacle(&spec.table, &spec.logs) else {
-                // The obstacle is gone. If the replica was yielding, tell the controller that it is back.
+                // The obstacle is gone. If the replica was yielding, tell the controller that it is
+                // back.
                 step_back(spec, &replica);
                 return false;
             };

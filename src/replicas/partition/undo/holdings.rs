@@ -146,8 +146,8 @@ async fn read_log_dir(
             topic.map(|topic| purge::find_traces(&logs, log_dir, &topic, &traced_replicas));
         let mut held = read_orphan_folders(&logs, log_dir, &image, since)?;
         held.extend(read_replica_folders(&logs, log_dir, &with_folders, &image)?);
-        // While deletions are paused, notes stay beyond the window. So look for missing notes as far
-        // back as the oldest note that exists.
+        // While deletions are paused, notes stay beyond the window. So look for missing notes as
+        // far back as the oldest note that exists.
         let oldest = held.iter().map(|held| held.note.since).fold(since, Millis::min);
         let unnoted = unnoted::find(&logs, &image, &all_replicas, oldest, undo_from);
         let traces = traces.transpose()?.unwrap_or_default();

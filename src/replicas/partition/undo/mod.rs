@@ -109,7 +109,8 @@ impl PartitionManager {
 
     /// Returns the undo settings of a topic's logs, or `None` if they keep no deleted records.
     pub(super) fn undo_settings(&self, image: &Image, topic: &str) -> Option<Settings> {
-        // Kafka Streams deletes the records of its `-repartition` topics as soon as it has read them.
+        // Kafka Streams deletes the records of its `-repartition` topics as soon as it has read
+        // them.
         let is_off =
             self.spec.config.load().undo_window_ms() == 0 || topic.ends_with(TRANSIENT_SUFFIX);
         // An "obstacle" is a property of the topic that rules undo out.
@@ -316,9 +317,9 @@ impl Undo {
         }
 
         // Find out whether this replica is the topic's first leader. Normally that is the only one
-        // in sync (`is_complete`) before its log exists. After a crash of this broker it is no longer
-        // in sync. It is then the first replica of a partition without a leader, whose leader epoch
-        // is at most one past that of the restoration (`is_new`).
+        // in sync (`is_complete`) before its log exists. After a crash of this broker it is no
+        // longer in sync. It is then the first replica of a partition without a leader, whose
+        // leader epoch is at most one past that of the restoration (`is_new`).
         let history = replica.history();
         let is_new = replica.leader_epoch() - 1 <= source.epoch;
         let leads = history.is_complete || (history.is_first_of_leaderless && is_new);

@@ -147,8 +147,8 @@ impl World {
 
     /// Ends the open transaction with `marker`. Panics if it commits with a gap among its batches.
     fn end_transaction(&mut self, marker: Batch) {
-        // If the log has lost all its batches, the producer is unknown to it, and may begin with any
-        // sequence number. No gap can be noticed then.
+        // If the log has lost all its batches, the producer is unknown to it, and may begin with
+        // any sequence number. No gap can be noticed then.
         if matches!(marker, Batch::Commit(_)) && !self.was_emptied {
             // Only a later batch can reveal a loss, so the last batches of a transaction may be
             // missing, as in Kafka. But no stored batch may follow a lost one.

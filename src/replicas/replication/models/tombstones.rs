@@ -288,8 +288,8 @@ impl World {
         }
 
         // Update the two offsets that a log stores. `complete_from` is the offset from which it has
-        // all tombstones: the follower will lack those that the leader lacks. And the follower counts
-        // as compacted only as far as the logs were from which its records came.
+        // all tombstones: the follower will lack those that the leader lacks. And the follower
+        // counts as compacted only as far as the logs were from which its records came.
         if let Some(gap) = gap {
             follower.complete_from =
                 follower.complete_from.max(gap.inherited(follower.complete_from));
@@ -418,7 +418,8 @@ impl Model for World {
                 follower.complete_from = follower.end;
                 follower.copied_compacted_to = 0;
             }
-            // The follower's disk is taken out. Nobody keeps tombstones for it until it fetches again.
+            // The follower's disk is taken out. Nobody keeps tombstones for it until it fetches
+            // again.
             Step::Shelve(index) => self.restart(index).is_disk_away = true,
         }
     }
