@@ -62,13 +62,14 @@ fn update_link_tasks(
     for link in links {
         running.entry(link.name.clone()).or_insert_with(|| {
             // A source that opens the connections has an entry for the link too. If this cluster is
-            // such a source, the link copies nothing, and only offers connections to the destination.
+            // such a source, the link copies nothing, and only offers connections to the
+            // destination.
             if link.is_offer() {
                 let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
                 return (link, vec![task]);
             }
-            // The first task copies the records of the partitions that this broker leads. The second
-            // does the work for whole topics, which falls to one broker of the cluster.
+            // The first task copies the records of the partitions that this broker leads. The
+            // second does the work for whole topics, which falls to one broker of the cluster.
             let handles = vec![
                 tasks.spawn_local(relayed(dispatching::run(context.clone(), link.clone()))),
                 tasks.spawn_local(relayed(link_coordinator::run(context.clone(), link.clone()))),

@@ -76,9 +76,10 @@ impl Pending {
             // Even with a limit of 0 bytes, the read returns one whole batch.
             let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
             header = first_batch(&bytes).map(|batch| *batch.header());
-            // A mirror that was behind for too long may have missed tombstones, so a new leader must
-            // know when it was last caught up. If the metadata does not say, the time of the last
-            // batch counts. A timestamp in the future, which a producer may have set, is ignored.
+            // A mirror that was behind for too long may have missed tombstones, so a new leader
+            // must know when it was last caught up. If the metadata does not say, the time of the
+            // last batch counts. A timestamp in the future, which a producer may have set, is
+            // ignored.
             let written_at = header
                 .map(|header| header.max_timestamp)
                 .filter(|time| (0..=now).contains(time))
@@ -202,7 +203,8 @@ async fn check_agreement(
     let Pending { job, end, last, .. } = log;
     let mut shared = shared_by_epochs(job, *end, answer).await?;
     // A source leader whose epoch is below that of the mirrored records is assumed, for a while, to
-    // be a former leader that has not noticed it yet. Called on every path, to keep track of that time.
+    // be a former leader that has not noticed it yet. Called on every path, to keep track of that
+    // time.
     let is_stale_leader = is_former_leader(context, job, end.epoch);
 
     // If the epochs agree, an identical last batch is proof enough.
@@ -223,8 +225,8 @@ async fn check_agreement(
 
     // Otherwise compare the batches in the part that the epochs say is shared.
     let differs = match first_difference(context, connection, job, shared).await {
-        // The epochs already show that the log is too long, so ignore the error. The log is compared
-        // again after its truncation.
+        // The epochs already show that the log is too long, so ignore the error. The log is
+        // compared again after its truncation.
         Err(_) if shared < end.offset => None,
         searched => searched?,
     };

@@ -83,8 +83,9 @@ pub(super) fn append(
     // A log that has lost records to damage normally waits to get them from another replica. No
     // replica in this cluster has the records that the leader lacks, so go on with the gap.
     log.accept_gap();
-    // Mirrored batches must have epochs below the local leader's, so that batches which this cluster
-    // writes later have higher ones. The append returns `None` if the first batch breaks that rule.
+    // Mirrored batches must have epochs below the local leader's, so that batches which this
+    // cluster writes later have higher ones. The append returns `None` if the first batch breaks
+    // that rule.
     let highest_epoch = led.leader_epoch - 1;
     if log.append_as_follower(records, highest_epoch, now)?.is_none() {
         let epoch = first.partition_leader_epoch;

@@ -411,8 +411,8 @@ impl Fetcher {
     /// the link's throttle requires it.
     async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
         let mut request = self.request(connection)?;
-        // Ask for at most one second's worth of the throttle rate, so that a throttled link transfers
-        // evenly.
+        // Ask for at most one second's worth of the throttle rate, so that a throttled link
+        // transfers evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
 

@@ -243,7 +243,8 @@ impl LedPartition {
                     tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror cannot proceed for now");
                 }
             }
-            // The controller is to store this state, and raise the leader epoch to at least `epoch_min`.
+            // The controller is to store this state, and raise the leader epoch to at least
+            // `epoch_min`.
             Halt::Report(mut stored, epoch_min) => {
                 let mut progress = self.progress.lock();
                 progress.problem = None;

@@ -36,8 +36,8 @@ pub(super) async fn check(
     records: &Bytes,
 ) -> Result<(), Halt> {
     // Unpacking is costly, so skip it if the source masks nothing, or if the first masked record is
-    // known already. The source masks nothing if the link copies the topic setting `masked.tags`, and
-    // the topic does not have it here.
+    // known already. The source masks nothing if the link copies the topic setting `masked.tags`,
+    // and the topic does not have it here.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
     if (!has_tags && shared.copies_tags) || has_masked_records(led) {
         return Ok(());

@@ -33,7 +33,8 @@ pub(super) async fn preview_topics(
         .iter()
         .map(|name| {
             let topic = image.topics.by_name(name)?;
-            // Only a mirrored topic can be recovered, and only one that is not mirrored can be started.
+            // Only a mirrored topic can be recovered, and only one that is not mirrored can be
+            // started.
             let applies = mirrors::is_mirrored(&image, name) == is_recovery;
             applies.then_some(topic)
         })

@@ -95,7 +95,8 @@ async fn truncate_unshared(
 ) -> Result<Halt, Halt> {
     let keep_from = led.stored.keep_from;
     let is_alone = cutting::is_alone(&context.image(), led.replica.id);
-    // Compute what must go from the log's head (before `keep_from`) and from its tail (after `keep`).
+    // Compute what must go from the log's head (before `keep_from`) and from its tail (after
+    // `keep`).
     let cut = led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_alone))).await?;
     let lost = cut.loss.total();
     let end = cut.end;
@@ -172,8 +173,8 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
     let epochs = log.view().epochs();
     let end = log.log_end_offset();
     // The stop position must be stored before any marker is written. Report it if there is none, or
-    // if this leader's mirrored records end elsewhere than those of the leader that has reported it.
-    // The mirrored records are those with a leader epoch below `own_epoch`.
+    // if this leader's mirrored records end elsewhere than those of the leader that has reported
+    // it. The mirrored records are those with a leader epoch below `own_epoch`.
     let stop = match &led.stored.stop {
         Some(stop)
             if machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset =>
@@ -183,8 +184,8 @@ fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop,
         _ => return Err(led.stop(log)),
     };
 
-    // The markers make the log forget each transactional producer of the source. A producer that has
-    // got its markers needs no more, so each call finds only the remaining ones.
+    // The markers make the log forget each transactional producer of the source. A producer that
+    // has got its markers needs no more, so each call finds only the remaining ones.
     let mut producers: Vec<_> = log
         .active_producers()
         .map(|(id, entry)| (id, machine::abort_marker_epochs(entry)))

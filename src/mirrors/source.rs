@@ -40,8 +40,8 @@ fn security(link: &Link, config: &Config, aws: Identity) -> Result<Security, Str
         // These two would lead to the broker's own credentials, which must not be used for another
         // cluster.
         vltava_config::JAAS_FILE | sasl::LISTENER => None,
-        // The URLs and files that a login may read are limited by the broker's Java system properties
-        // and its configuration. A link must not override these limits.
+        // The URLs and files that a login may read are limited by the broker's Java system
+        // properties and its configuration. A link must not override these limits.
         sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         sasl::ALLOWED_URLS => config.listener_setting("", None, key),
         _ => link.get(key).map(str::to_owned),

@@ -88,10 +88,10 @@ impl Start {
     /// Follows the source's log start offset, and deletes the local records before it as far as
     /// they are committed.
     ///
-    /// A start that was seen to move is a deletion, and is simply followed. A start that was already
-    /// there on connecting may be data loss. It is followed only if the link follows losses, after
-    /// a backup. Both need `policies.follows`: the link syncs the topic's retention settings, and the
-    /// source retains at least as much as this cluster.
+    /// A start that was seen to move is a deletion, and is simply followed. A start that was
+    /// already there on connecting may be data loss. It is followed only if the link follows
+    /// losses, after a backup. Both need `policies.follows`: the link syncs the topic's retention
+    /// settings, and the source retains at least as much as this cluster.
     pub(super) async fn adopt(
         &mut self,
         context: &Context,
@@ -252,8 +252,8 @@ impl Start {
 
         let ours = Retention::from_log_config(&led.replica.settings().config);
         let theirs = asking::retention(connection, led.source_name()).await?;
-        // The retention that this topic has once the link has synced its settings. If that could have
-        // deleted a record of this age, nothing is wrong.
+        // The retention that this topic has once the link has synced its settings. If that could
+        // have deleted a record of this age, nothing is wrong.
         let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
             return Ok(Some(start - self.seen));

@@ -49,8 +49,8 @@ struct SourceAcls {
 /// cluster: because they are not copied, or are for a group or role that lacks members here.
 async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
-    // `has_groups` says whether this cluster applies ACLs for groups and roles to their members, and
-    // `applies_user_groups` whether either cluster may. Apache Kafka only stores such ACLs.
+    // `has_groups` says whether this cluster applies ACLs for groups and roles to their members,
+    // and `applies_user_groups` whether either cluster may. Apache Kafka only stores such ACLs.
     let has_groups = round.context.config.load().authorizer_groups_enable();
     let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
     let applies_user_groups =

@@ -185,8 +185,8 @@ async fn read_many(
         let group = OffsetFetchRequestGroup {
             group_id: coordinator.key,
             topics: None,
-            // A tagged field asks the coordinator to leave out the offsets that were copied from the
-            // cluster `except`, so that no offset returns to where it came from.
+            // A tagged field asks the coordinator to leave out the offsets that were copied from
+            // the cluster `except`, so that no offset returns to where it came from.
             unknown_tags: origin_tags(wanted.except),
             ..Default::default()
         };

@@ -203,8 +203,9 @@ async fn arrived(
         // The response is not needed: the request makes the client learn the leaders.
         round.here.metadata(Some(&names), false).await.map_err(in_this_cluster)?;
 
-        // Leave out a topic while a failback has truncated only some of its partitions. Offsets that
-        // were synced beyond a truncation point would later be mistaken for old ones, and rewound.
+        // Leave out a topic while a failback has truncated only some of its partitions. Offsets
+        // that were synced beyond a truncation point would later be mistaken for old ones, and
+        // rewound.
         let ready = chunk.iter().filter(|(topic, _)| {
             !has_truncation_points(&image, topic) || awaits_rewind(&image, topic)
         });
@@ -319,8 +320,8 @@ pub(super) async fn copy(
         listed.entry(kind).or_default().extend(local.remove(&kind).unwrap_or_default());
     }
 
-    // There are two passes. The first is for the mirrored topics. The second (`is_back`) brings back
-    // the offsets of groups that read this cluster's own topics at the source.
+    // There are two passes. The first is for the mirrored topics. The second (`is_back`) brings
+    // back the offsets of groups that read this cluster's own topics at the source.
     let (own_topics, source_id) = own_topics(round).await?;
     for (topics, is_back) in [(&topics, false), (&own_topics, true)] {
         if topics.is_empty() {

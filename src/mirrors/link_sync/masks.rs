@@ -81,9 +81,9 @@ pub(super) async fn copy_schemas_for_readers(
                 .collect_map();
             let their_strategies = masks::strategies(&their_settings);
 
-            // The subject name strategies, one for keys and one for values, say which schemas a topic
-            // uses, so both clusters need the same. But a source without masks or validation has no
-            // reason to set them. Its default, `Topic` for both, then says nothing.
+            // The subject name strategies, one for keys and one for values, say which schemas a
+            // topic uses, so both clusters need the same. But a source without masks or validation
+            // has no reason to set them. Its default, `Topic` for both, then says nothing.
             let is_stated =
                 rules.copies_masks(&theirs) || their_strategies != [NameStrategy::Topic; 2];
             if is_stated && their_strategies != masks::strategies(our_settings) {
@@ -100,7 +100,8 @@ pub(super) async fn copy_schemas_for_readers(
                 return settings::alter(&mut round.here, change).await.map_err(in_this_cluster);
             }
 
-            // The topic is complete if this registry has every version of the subjects that it uses.
+            // The topic is complete if this registry has every version of the subjects that it
+            // uses.
             let needed = their_schemas
                 .fingerprints(&|subject| masks::depends_on(&name, our_settings, subject));
             if let Some(line) = our_schemas.lacking(needed).into_values().flatten().next() {

@@ -294,8 +294,9 @@ impl<'a> LinkSync<'a> {
                 self.round(RoundReason::Interval, &topics).await;
                 last_round_at = Some(Instant::now());
             } else if !truncated.is_empty() {
-                // `written` is the lock that sync rounds hold. Skip the rewind if one is running: that
-                // round rewinds by itself, and the offsets that it then copies must not be moved back.
+                // `written` is the lock that sync rounds hold. Skip the rewind if one is running:
+                // that round rewinds by itself, and the offsets that it then copies must not be
+                // moved back.
                 if let Ok(written) = self.written.try_lock() {
                     self.rewind(&truncated, &written).await;
                 }

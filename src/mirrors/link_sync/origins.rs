@@ -122,8 +122,9 @@ impl Round<'_> {
                 missing.insert(item.clone());
             }
             if (has_handed_over || is_missing) && !recorded.contains_key(item.as_str()) {
-                // The entry has two lines: the item's origin, and the cluster from which it is copied.
-                // An item that the source has not copied from elsewhere has its origin there.
+                // The entry has two lines: the item's origin, and the cluster from which it is
+                // copied. An item that the source has not copied from elsewhere has its origin
+                // there.
                 let origin = origin.unwrap_or(&side.id);
                 changes.push((item.as_str(), Some(format!("{}\n{}", origin, side.id))));
             }

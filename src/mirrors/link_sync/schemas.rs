@@ -293,8 +293,8 @@ async fn store(
         }
     }
 
-    // The comparison lists the source's versions that this registry still lacks. There is no request
-    // if the registry has stored the same list already.
+    // The comparison lists the source's versions that this registry still lacks. There is no
+    // request if the registry has stored the same list already.
     let ours = registry.state().await.ok_or(UNREADABLE)?;
     let Some(request) = theirs.comparison_for(&ours, name) else {
         return Ok(ours);

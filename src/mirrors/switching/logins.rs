@@ -51,8 +51,8 @@ pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option
     let server = &security.logins.as_ref()?.server;
     let refused =
         format!("{user} cannot log in with {name} on the destination's listener {listener}");
-    // A name that is no SASL mechanism stands for a delegation token, which holds only in the cluster
-    // that has issued it.
+    // A name that is no SASL mechanism stands for a delegation token, which holds only in the
+    // cluster that has issued it.
     let Some(mechanism) = Mechanism::from_name(name) else { return Some(refused) };
 
     let account = user.strip_prefix("User:").unwrap_or(user);

@@ -146,8 +146,9 @@ impl Rules {
         self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
     }
 
-    /// The changes that bring a topic with the settings `ours` into line with the source's. A setting
-    /// that the source does not report stays, and so does one whose value this cluster refuses.
+    /// The changes that bring a topic with the settings `ours` into line with the source's. A
+    /// setting that the source does not report stays, and so does one whose value this cluster
+    /// refuses.
     ///
     /// `extent` says how far the topic follows: in `All` settings, in all but those with which it
     /// would retain less than now (`NoLoss`), or only in those with which it retains more
@@ -194,7 +195,8 @@ impl Rules {
             changes.extend(mask_details(theirs, ours.unwrap_or(&ConfigMap::new())));
         }
         // Copy the subject name strategies only while the topic has no masks here. Afterwards that
-        // change needs the right to the topic's tags, and a refusal would hold up all other changes.
+        // change needs the right to the topic's tags, and a refusal would hold up all other
+        // changes.
         if self.copies_masks(theirs)
             && ours.is_none_or(|ours| masks::tags_in(ours).next().is_none())
         {
