@@ -87,8 +87,8 @@ pub async fn run(context: Arc<Context>) {
             shared.reports_since(oldest, |id| image.cluster.broker(id).map(|broker| broker.epoch));
 
         if active != epoch {
-            // This node has become the active controller, or has ceased to be. The healer's state is
-            // valid only within one epoch of the quorum.
+            // This node has become the active controller, or has ceased to be. The healer's state
+            // is valid only within one epoch of the quorum.
             healer = Healer::default();
             epoch = active;
             is_busy = false;
@@ -249,7 +249,8 @@ async fn reassign(
         partitions,
         ..Default::default()
     });
-    // A healer's move replaces a replica, so the controller is to refuse one that changes their number.
+    // A healer's move replaces a replica, so the controller is to refuse one that changes their
+    // number.
     let request = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: false,
         topics: topics.collect(),

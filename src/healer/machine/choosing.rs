@@ -205,12 +205,14 @@ impl<'a> Chooser<'a> {
         });
 
         for (index, from, cause) in lost {
-            // A partition is free unless it is moving already, is excluded, or rests after a failure.
+            // A partition is free unless it is moving already, is excluded, or rests after a
+            // failure.
             if self.is_at_limit() || !self.is_free(index) {
                 continue;
             }
             match self.replacement(index, from) {
-                // Choose the move if the throttle lets it complete beside the others to that broker.
+                // Choose the move if the throttle lets it complete beside the others to that
+                // broker.
                 Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
                 // The move is postponed until the target broker has completed other moves.
                 Ok(_) => {}
@@ -362,9 +364,9 @@ impl<'a> Chooser<'a> {
         for (_, from) in sources {
             let fits = |index: usize| {
                 let (topic_partition, _) = self.partitions[index];
-                // A replica that came to this broker within the last day stays. Otherwise it may move
-                // if its partition is fully in sync, if `to` has room and has not given it away
-                // lately, and if the throttle lets the move complete.
+                // A replica that came to this broker within the last day stays. Otherwise it may
+                // move if its partition is fully in sync, if `to` has room and has not given it
+                // away lately, and if the throttle lets the move complete.
                 let past = self.memory.past_moves(topic_partition);
                 let has_just_come = past.iter().any(|past| past.reached == Some(from));
                 !has_just_come
@@ -431,8 +433,8 @@ impl<'a> Chooser<'a> {
             }
 
             // A handover gives the leadership to another replica. It moves only the traffic that a
-            // leader has beyond a follower's, which is none if `from` does not lead. The gain is how
-            // much the busier of the two brokers is relieved, or `None` if that is too little.
+            // leader has beyond a follower's, which is none if `from` does not lead. The gain is
+            // how much the busier of the two brokers is relieved, or `None` if that is too little.
             let as_leader = false;
             let leader_rate = rate - traffic.replica_rate(topic_partition, count, as_leader);
             for &to in

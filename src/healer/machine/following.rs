@@ -108,8 +108,8 @@ impl Healer {
         step.status.lines.push(Line::new(Kind::Moves, planned.reason(), detail));
 
         let Some(obstacle) = obstacle else { return };
-        // A reassignment without replicas cancels the move. It is sent in each run until the metadata
-        // shows the cancellation, but counted and logged only once.
+        // A reassignment without replicas cancels the move. It is sent in each run until the
+        // metadata shows the cancellation, but counted and logged only once.
         step.reassign.push((planned.topic_partition.clone(), None));
         if !progress.is_cancelled {
             progress.is_cancelled = true;

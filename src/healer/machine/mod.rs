@@ -98,8 +98,8 @@ impl Healer {
         let mut disks = Disks::new(view, settings);
         let mut moves = self.follow(view, &disks, &mut step);
 
-        // The disk reports show neither the running moves nor those that have ended within `lag_ms`.
-        // So add the effects of both to the disks' usage.
+        // The disk reports show neither the running moves nor those that have ended within
+        // `lag_ms`. So add the effects of both to the disks' usage.
         let running =
             moves.iter().map(|running| (&running.topic_partition, running.from, running.to));
         for (topic_partition, from, to) in running.chain(self.memory.latest(now - settings.lag_ms))
@@ -167,7 +167,8 @@ impl Healer {
         let leaving = view.moving.values().flat_map(|moving| &moving.removing);
         let brokers_with_replicas: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
 
-        // Note a broker that has just come back: during a rolling restart, another one goes down next.
+        // Note a broker that has just come back: during a rolling restart, another one goes down
+        // next.
         if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
             self.returned = Some((*id, now));
         }
@@ -178,8 +179,8 @@ impl Healer {
             .map(|id| (*id, self.down_since.get(id).copied().unwrap_or(now)))
             .collect_map();
 
-        // A broker is gone once it has been down for `gone_ms`. The journal names the brokers that an
-        // earlier controller has already counted as gone.
+        // A broker is gone once it has been down for `gone_ms`. The journal names the brokers that
+        // an earlier controller has already counted as gone.
         self.gone = self
             .down_since
             .iter()
@@ -198,8 +199,9 @@ impl Healer {
             .map(|id| (*id, self.failed_since.get(id).copied().unwrap_or(now)))
             .collect_map();
 
-        // `filling` has the brokers that are getting their share of replicas. Take it from the journal
-        // only on the first run: later that would add a broker again that has enough by now.
+        // `filling` has the brokers that are getting their share of replicas. Take it from the
+        // journal only on the first run: later that would add a broker again that has enough by
+        // now.
         if !self.has_begun {
             self.has_begun = true;
             self.filling.extend(&view.journal.filling);

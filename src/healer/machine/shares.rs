@@ -54,7 +54,8 @@ impl Shares {
                 self.emptied.insert(*id);
             }
         }
-        // Updated only now, because the loop above needs the brokers that were down at the last call.
+        // Updated only now, because the loop above needs the brokers that were down at the last
+        // call.
         self.down = self.held.keys().copied().filter(|id| !layout.serves(*id)).collect();
 
         // With very few replicas a broker is empty by chance.

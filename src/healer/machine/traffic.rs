@@ -45,8 +45,8 @@ impl<'a> Traffic<'a> {
             for (position, id) in partition.replicas.iter().enumerate() {
                 if let Some(sum) = brokers.get_mut(id) {
                     let is_preferred_leader = position == 0;
-                    // A follower receives the records. The leader also sends them to the followers and
-                    // the consumers.
+                    // A follower receives the records. The leader also sends them to the followers
+                    // and the consumers.
                     *sum +=
                         weight(rate_in, rate_out, partition.replicas.len(), is_preferred_leader);
                 }
