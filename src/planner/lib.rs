@@ -71,9 +71,9 @@ pub fn plan(layout: &Layout, goal: &Goal) -> Plan {
     plan
 }
 
-/// Takes the steps in this file's header, for a layout whose partitions all have leaders. The `goal`
-/// names the brokers to fill (`onto`) and those to empty (`off`). If it names none, the whole
-/// cluster is rebalanced.
+/// Takes the steps in this file's header, for a layout whose partitions all have leaders. The
+/// `goal` names the brokers to fill (`onto`) and those to empty (`off`). If it names none, the
+/// whole cluster is rebalanced.
 fn plan_with_leaders(layout: &Layout, goal: &Goal) -> Plan {
     // The brokers that may take replicas. A cordoned one may not, unless it is to be filled: it is
     // about to be stopped, or was emptied.

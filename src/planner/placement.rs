@@ -299,8 +299,8 @@ impl<'a> Placement<'a> {
                 if let Some(index) = self.choose(from, to, |_| true) {
                     return Some((index, from, to));
                 }
-                // No replica can move to this broker. If the rack rules alone forbid every move, they
-                // do so for its whole rack, whose other brokers need not be tried.
+                // No replica can move to this broker. If the rack rules alone forbid every move,
+                // they do so for its whole rack, whose other brokers need not be tried.
                 let harms_spread = self
                     .indices(from)
                     .into_iter()
@@ -335,8 +335,8 @@ impl<'a> Placement<'a> {
             // How far both brokers would be from the average after the move.
             let imbalance =
                 (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
-            // How many more replicas of the topic the source has than the target. The `+ 1` lets equal
-            // counts rank above a target that has more, since the difference stops at 0.
+            // How many more replicas of the topic the source has than the target. The `+ 1` lets
+            // equal counts rank above a target that has more, since the difference stops at 0.
             let topic_surplus =
                 (source.replicas_of(topic) + 1).saturating_sub(target.replicas_of(topic));
             // Imbalances count as similar in steps of 5 % of the average.
