@@ -34,7 +34,7 @@ const RECORDS_MAX: usize = 10_000;
 
 impl Machine {
     /// Creates ACLs, each independently of the others. An ACL that already exists counts as
-    /// created.
+    /// created. If more than `RECORDS_MAX` ACLs are new, nothing is created, and all are refused.
     pub(crate) fn create_acls(
         &mut self,
         request: &CreateAclsRequest,
@@ -63,6 +63,7 @@ impl Machine {
                 continue;
             }
             let record = acl_record(self.new_acl_id(), &acl);
+            // The 0 is the version in which the record is written.
             records.push((MetadataRecord::AccessControlEntry(record), 0));
             new_acls.insert(acl);
         }

@@ -209,15 +209,16 @@ impl Controller {
                 continue;
             }
 
-            // The machine is pure, so it cannot ask the quorum or the clock itself. Tell it the
-            // current `kraft.version`, why the quorum would refuse the next one, and the wall
-            // clock's offset.
+            // The machine is pure, so it cannot ask the quorum or the clock itself. A feature
+            // update may raise `kraft.version`, so the machine needs the current level, and the
+            // reason, if any, for which the quorum would refuse the next level.
             if let ControllerRequest::UpdateFeatures(_) = &ask.request {
                 let proposer = &self.spec.proposer;
                 let settings = &mut machine.settings;
                 settings.kraft_version = proposer.kraft_version();
                 settings.kraft_refusal = proposer.check_upgrade(settings.kraft_version + 1).err();
             }
+            // `now` is monotonic time. The machine adds this offset to get the wall-clock time.
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
             let decision = machine.decide(&ask.request, &ask.context, now);
             if decision.upgrades_quorum {
@@ -229,6 +230,7 @@ impl Controller {
                 self.write_voters(upgrade, context);
             }
 
+            // Prepare the entries that these records add to the cluster's history of events.
             self.queue_events(Some(&ask), &decision.records);
             // Apply the records before they are committed, so that the next request sees their
             // effect.
@@ -240,6 +242,7 @@ impl Controller {
             answers.push((ask.answer, decision.reply));
         }
 
+        // Fold the applied records into the machine's image, so that deleted topics leave memory.
         if let Some(machine) = self.machine.as_mut() {
             machine.merge_changes();
         }
@@ -423,6 +426,7 @@ impl Controller {
         }
 
         let now = self.now();
+        // Tell the machine which brokers are connected, so that it can fence a dead one early.
         self.watch_links();
         if let Some(machine) = self.machine.as_mut() {
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
@@ -433,6 +437,8 @@ impl Controller {
             machine.heartbeats.extend_sessions(late_ms, now);
         }
 
+        // Each round runs a task that is due, and writes its records. No request caused them
+        // (`None`), so no response waits for them.
         while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
             self.queue_events(None, &records);
             let mut batches = Vec::new();
@@ -553,6 +559,8 @@ impl Handler<QuorumEvent> for Controller {
                 }
                 self.become_active(epoch, context);
             }
+            // The voter set has to change. This actor assigns the log's offsets, so the quorum
+            // lets it choose where the voter records go.
             QuorumEvent::VotersDue => {
                 let upgrade = false;
                 self.write_voters(upgrade, context);
@@ -568,6 +576,7 @@ impl Handler<QuorumEvent> for Controller {
                 tracing::info!(leader, "this node is no longer the active controller");
                 self.resign(ErrorCode::NotController, context);
             }
+            // A standby only updates the status text that operators see for this actor.
             QuorumEvent::Following(None) => {
                 self.watch.detail("standby, no leader is known".to_owned())
             }

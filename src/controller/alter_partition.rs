@@ -89,6 +89,8 @@ impl Machine {
         let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         self.check_alteration(leader, partition, proposal, isr)?;
 
+        // The change may also elect a new leader: the new in-sync set can complete a reassignment
+        // that removes the present one. Only an active broker with an online log directory may win.
         let mut change = self.change(topic, index, partition, |node| self.serves(node, partition));
         if self.is_unclean_election_enabled(&topic.name) {
             change.election = Election::Unclean;
@@ -158,6 +160,7 @@ impl Machine {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // Every member must be an active broker that has not restarted since it caught up.
         if isr.iter().all(|state| self.is_eligible(state)) {
             Ok(())
         } else {

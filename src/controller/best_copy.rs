@@ -86,6 +86,14 @@ impl Candidate {
 /// Chooses the leader among all replicas of a partition, by the table in this file's header.
 /// The *best copy* is the log with the highest last leader epoch, and then the highest end offset.
 /// Returns `None` while the election must wait.
+///
+/// A replica *serves* (`may_lead`) if its broker and its disk work. Its `holding` is what its broker
+/// has reported about the log, or `None` before the report. The best copy among the replicas that
+/// serve wins in three cases:
+///
+/// - It is the partition's only replica.
+/// - All replicas have reported, and none has a better log.
+/// - The election may lose records, and all replicas that serve have reported, or only one serves.
 pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<NodeId> {
     let log_end = |candidate: &Candidate| candidate.comparable_end(candidates);
 
@@ -117,6 +125,9 @@ pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<Nod
             log_end(&best).is_some() && serving.iter().all(|candidate| candidate.holding.is_some())
         }
     };
+    // `Forced` is an operator's election. An automatic unclean election waits until the winner's
+    // broker has run for `START_MS`: after a power loss the brokers return together, and the first
+    // to return need not have the best copy.
     let may_lose_records =
         election == Election::Forced || (election == Election::Unclean && best.has_waited);
 

@@ -97,6 +97,8 @@ impl Machine {
     ) -> Decision<BrokerHeartbeatResponse> {
         let id = request.broker_id;
         let epoch = request.broker_epoch;
+        // `registered_at` is the offset of the broker's registration in the metadata log. A broker
+        // has caught up when it has read that far.
         let Some(registered_at) =
             self.check_broker_epoch(id, epoch).ok().and_then(|()| self.registered_at(id))
         else {
@@ -104,6 +106,7 @@ impl Machine {
             return Decision::reply(BrokerHeartbeatResponse { error_code, ..Default::default() });
         };
 
+        // Renew the broker's session.
         self.heartbeats.contact(id, epoch, now);
         self.store_log_report(request, now);
         let heartbeat = Heartbeat {
@@ -128,7 +131,8 @@ impl Machine {
             }
         }
 
-        // Update the heartbeat state before the records are committed, because the next heartbeat may come sooner.
+        // Note whether the broker is now fenced, and how far it has read the metadata. Do so before
+        // the records are committed, because the next heartbeat may come sooner.
         self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
         // Hold the elections that the reported log ends allow, but only if there are no other
@@ -196,6 +200,7 @@ impl Machine {
                 log_dirs: online,
                 ..empty_change(id, broker_epoch)
             };
+            // The first version of the record that has `log_dirs`.
             let record_version = 2;
             records.push((MetadataRecord::BrokerRegistrationChange(change), record_version));
             tracing::warn!(broker = id, offline = %in_brackets(&offline), "log directories went offline");
@@ -211,6 +216,7 @@ impl Machine {
                     cordoned_log_dirs,
                     ..empty_change(id, broker_epoch)
                 };
+                // The first version of the record that has `cordoned_log_dirs`.
                 let record_version = 3;
                 records.push((MetadataRecord::BrokerRegistrationChange(change), record_version));
             }

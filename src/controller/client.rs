@@ -194,6 +194,7 @@ impl ControllerClient {
             tracing::error!(api = R::NAME, %error, "a request cannot be forwarded");
             ErrorCode::UnknownServerError
         })?;
+        // Estimate the envelope's size. `ENVELOPE_BYTES` allows for its header and other fields.
         let parts = [Some(&envelope.request_data), envelope.request_principal.as_ref()];
         let bytes: usize = parts.into_iter().flatten().map(Bytes::len).sum();
         if bytes + ENVELOPE_BYTES > self.request_bytes_max {

@@ -82,8 +82,10 @@ fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
     changes
 }
 
-/// The changes of duplicates that follow from one changed setting. The duplicates of a topic's
-/// settings are named by its id, which is in `created` if the same decision creates the topic.
+/// The changes of duplicates that follow from one changed setting. Each is a duplicate's name and
+/// its new value, where `None` removes the duplicate. Only Vltava's own settings (`is_own`) have
+/// duplicates. Those of a topic's settings are named by its id, which is in `created` if the same
+/// decision creates the topic.
 fn changes_for_setting(
     image: &Image,
     created: &HashMap<String, TopicId>,
@@ -100,9 +102,10 @@ fn changes_for_setting(
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
             let Some(id) = id else { return Vec::new() };
-            // Besides the duplicate, a second entry holds the *former* master key. If the setting
-            // was dropped without being named, perhaps by a client that does not know it, that
-            // entry remembers its value. Only a deletion by name turns encryption off.
+            // A client that does not know this setting drops it when it uses AlterConfigs. That must
+            // not turn encryption off. So besides the duplicate, a second entry holds the *former*
+            // master key, with which new replicas are still encrypted. That entry is removed when a
+            // key is set, says "no key" after a deletion by name, and otherwise takes the old value.
             let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
             let former = match value {
                 Some(_) => None,

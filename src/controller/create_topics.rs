@@ -4,11 +4,12 @@
 //! The checks follow Kafka's order, because a request with several errors gets the first one: name, settings, counts
 //! and replication factor, assignment, brokers, rules, quota. Topic ids are random and unique.
 //!
-//! A topic consists of the records of itself, its settings and its partitions, which are committed as one batch. So no
+//! A topic consists of the records of itself, its settings and its partitions, which are committed
+//! as one batch. So no reader ever sees a topic without partitions, and a controller that dies in
+//! between has created nothing.
 //!
 //! `vltava undo` brings back a deleted topic by creating a *restored* topic, whose partitions begin
 //! with the deleted records that the brokers have kept on disk.
-//! reader ever sees a topic without partitions, and a controller that dies in between has created nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,6 +112,7 @@ impl Machine {
                     if asks_for_restore(topic) {
                         return Ok((result, new_records));
                     }
+                    // Count the new partitions against the limits of the topic's tenants.
                     Ok((result, tenant_usage.admit(self.image(), &topic.name, new_records)?))
                 });
             match outcome {
@@ -182,8 +184,11 @@ impl Machine {
         if !is_restored {
             self.check_name(&topic.name)?;
         }
+        // Refuse the topic while the clients are moving to another cluster, which would lack it.
         crate::switches::check_new_topic(self.image(), &topic.name)?;
 
+        // `overrides` are the settings that the request gives. Check those for Iceberg tables, and
+        // refuse a secret for the pseudonyms of masked fields: only an existing topic may get one.
         let mut overrides = overrides(topic)?;
         crate::tables::check_new(self.image(), &self.config, &topic.name, &overrides)?;
         crate::masks::check_secret(&overrides)?;
@@ -235,6 +240,7 @@ impl Machine {
         for (index, partition) in (0..).zip(&partitions) {
             records.push(self.partition_record(topic_id, index, partition));
         }
+        // Tell the brokers with which of the kept records the restored topic begins.
         if let Some(stamp) = stamp
             && let Some(source) = source
         {
@@ -289,6 +295,7 @@ impl Machine {
                 format!("Unable to replicate the partition {factor} time(s): {}", error.text());
             ApiError::new(error.code, text)
         })?;
+        // A partition is offline if none of its replicas is on an active broker that could lead.
         if placed.iter().any(NewPartition::is_offline) {
             return Err(all_fenced(factor));
         }
@@ -353,6 +360,7 @@ impl Machine {
         factor: Option<usize>,
     ) -> Result<NewPartition, ApiError> {
         self.check_assignment(replicas, factor)?;
+        // A broker takes no new replica if all its log directories are cordoned (KIP-1066).
         let cordoned = replicas
             .iter()
             .copied()
@@ -365,6 +373,7 @@ impl Machine {
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }
 
+        // The in-sync set is made of the replicas whose brokers are active.
         let partition = self.with_isr(replicas.to_vec());
         if partition.isr.is_empty() {
             let text = format!(
@@ -429,6 +438,8 @@ impl Machine {
         );
 
         let version = self.image().features.metadata_version();
+        // The directory of a new replica is known only if its broker has just one. The others get a
+        // placeholder, until the broker reports its choice (KIP-858).
         let directories = if version.is_directory_assignment_supported() {
             new.replicas.iter().map(|&broker| self.default_directory(broker)).collect()
         } else {
@@ -441,6 +452,7 @@ impl Machine {
             isr: new.isr.clone(),
             // The first working replica: the preferred leader, unless its broker is down.
             leader: new.isr.first().copied().unwrap_or(NO_LEADER),
+            // 0, unless `vltava undo` restores the partition with records of earlier epochs.
             leader_epoch: new.leader_epoch,
             partition_epoch: 0,
             directories,

@@ -204,7 +204,9 @@ impl Machine {
         }
     }
 
-    /// Renews a token: sets a new expiration time.
+    /// Renews the token with the request's HMAC, if it has not expired and the caller is its owner
+    /// or a renewer. It then expires after the requested period, which is capped at the configured
+    /// renewal period, but never later than its maximum lifetime.
     pub(crate) fn renew_token(
         &self,
         request: &RenewDelegationTokenRequest,

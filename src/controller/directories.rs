@@ -107,8 +107,10 @@ impl Machine {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
 
-        // A new directory does not trigger an election: the broker leads or follows as before. But a partition may have
-        // had no leader because this directory was unknown.
+        // A new directory does not trigger an election: the broker leads or follows as before. But
+        // a partition may have had no leader because this directory was unknown. The closure tells
+        // who may lead: the present leader, or a replica in an online directory, if its broker is
+        // active. For `broker` it judges by the new directory, which the metadata does not have yet.
         let is_online =
             self.broker(broker).is_some_and(|registration| registration.has_online_dir(directory));
         let mut change = self.change(topic, id.partition, partition, move |node| {
@@ -118,8 +120,8 @@ impl Machine {
         });
 
         change.set_directory(broker, directory);
-        // A merely eligible replica whose log is lost stops being eligible, unless the partition
-        // has no leader (see this file's header).
+        // A replica that is eligible to lead (KIP-966) but not in sync stops being eligible when
+        // its log is lost, unless the partition has no leader (see this file's header).
         if directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(broker) {
             change.incomplete = Some(broker);
         }

@@ -123,6 +123,7 @@ impl<'a> Change<'a> {
     pub(crate) fn build(mut self) -> Option<PartitionChangeRecord> {
         let mut record = unchanged(self.id);
         self.complete_reassignment();
+        // Update the eligible leader replicas (ELR) before the election, which may choose one.
         self.populate_elr();
         self.elect(&mut record);
 
@@ -132,6 +133,8 @@ impl<'a> Change<'a> {
             // Raise the leader epoch, by naming the same leader, to fence a replica that is removed.
             record.leader = self.partition.leader;
         }
+        // Each `record_…` call copies fields into `record` if they have changed. This one does so
+        // for the in-sync set and the eligible set.
         self.record_sets(&mut record);
         let shrinks_isr =
             record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr));
@@ -145,7 +148,9 @@ impl<'a> Change<'a> {
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
         }
-        // Kafka's record has no field for this, so it travels in a tagged field that Kafka ignores.
+        // `inherited` says where the records of earlier leader epochs end, for the comparison of
+        // logs in `best_copy`. Kafka's record has no field for it, so it travels in a tagged field
+        // that Kafka ignores.
         if let Some(inherited) = self.inherited
             && Some(inherited) != self.partition.inherited
         {
@@ -258,6 +263,14 @@ impl<'a> Change<'a> {
 
     /// Returns the new leader, or `NO_LEADER`, and `true` if the election is unclean, which means
     /// that this leader may lack committed records.
+    ///
+    /// A *clean* leader is an available replica that is in sync, or eligible (KIP-966) while none is
+    /// in sync. The choices are, in this order:
+    ///
+    /// 1. In a preferred election, the first replica, if it is clean.
+    /// 2. The present leader, or else any other replica, if it is clean.
+    /// 3. The replica with the best log, if all brokers can report the ends of their logs.
+    /// 4. If they cannot, the replica that Kafka would choose.
     fn find_leader(&self) -> (NodeId, bool) {
         if self.election == Election::Preferred
             && let Some(&preferred) = self.replicas.first()

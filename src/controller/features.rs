@@ -73,8 +73,9 @@ impl Machine {
             .iter()
             .any(|update| update.feature == ELR_VERSION && update.max_version_level > 0);
         if turns_elr_on {
-            // Put the `min.insync.replicas` records first, so that no broker has its own value at
-            // any offset where eligible leader replicas are on.
+            // Eligible leader replicas (ELR, KIP-966) need one `min.insync.replicas` for the whole
+            // cluster. These records set it, and remove the values of single brokers. They come
+            // first, so that no broker has its own value at any offset where the feature is on.
             records.splice(0..0, self.elr_safety_records());
         }
         let turns_elr_off = updates
@@ -86,6 +87,7 @@ impl Machine {
             records.splice(0..0, self.records_without_elr());
         }
 
+        // `kraft.version` has no record here. The flag has the actor ask the quorum to write it.
         let raises_kraft_version = updates.iter().any(|update| {
             update.feature == KRAFT_VERSION
                 && update.max_version_level > self.settings.kraft_version

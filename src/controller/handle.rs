@@ -86,7 +86,8 @@ impl ControllerHandle {
             .await
             .unwrap_or(Err(ErrorCode::RequestTimedOut));
 
-        // Tell a caller that has asked to know that its request reached the wrong node.
+        // A request that a broker has forwarded comes with this flag. Setting it makes the envelope
+        // itself fail with NOT_CONTROLLER, which tells the broker that it has asked the wrong node.
         if matches!(answer, Err(ErrorCode::NotController))
             && let Some(misdirected) = misdirected
         {

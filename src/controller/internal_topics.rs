@@ -47,7 +47,8 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
         {
             return schemas_topic(config);
         }
-        // Any other topic is created because a client has asked for its metadata.
+        // Any other topic is created because a client has asked for its metadata. A number that
+        // this broker's file does not set is -1, which leaves the choice to the controller.
         _ => {
             let (num_partitions, replication_factor) = config.size_on_demand();
             (num_partitions, replication_factor, Vec::new())

@@ -156,25 +156,28 @@ impl Machine {
         self.refresh_config();
         let image = self.image().clone();
         for topic in image.topics.iter() {
-            // Only a name with `.` or `_` has a metrics name, by which it could collide with
-            // another.
+            // In the names of metrics `.` becomes `_`, so topics such as `a.b` and `a_b` collide.
+            // This table finds such collisions. A name without either character needs no entry.
             if let Some(metrics_name) = names::metrics_name(&topic.name) {
                 self.topics_by_metrics_name
                     .entry(metrics_name)
                     .or_default()
                     .insert(Arc::clone(&topic.name));
             }
+            // `index` finds the partitions of a broker or a log directory.
             for (id, partition) in topic.registrations() {
                 self.index.update(id, None, Some(partition));
             }
         }
 
+        // `token_ids` finds a delegation token by its secret, which is computed from its id.
         for id in image.delegation_tokens.keys() {
             self.token_ids.add(&self.settings.tokens, id);
         }
         for broker in image.cluster.brokers.values() {
             self.heartbeats.register(broker.id, broker.fenced);
-            // A snapshot lacks the registration's offset, so use the last applied offset as an upper bound.
+            // A broker has caught up when it has read up to its registration. A snapshot lacks that
+            // record's offset, so use the last applied offset as an upper bound.
             self.registrations.insert(broker.id, self.next_offset - 1);
         }
     }
@@ -259,11 +262,12 @@ impl Machine {
         use {ControllerReply as Reply, ControllerRequest as Request};
         let version = context.version;
         let requester = configs::Requester::from_context(context);
+        // The client's quota of created and deleted partitions.
         let permits = Permits::new(context.mutations.as_deref(), now);
 
-        // `permits` is the client's quota of created and deleted partitions.
         match request {
             Request::CreateTopics(request) => {
+                // Who asks and when, which is stored if `vltava undo` restores a topic.
                 let stamp = self.stamp(context, now);
                 self.create_topics(request, permits, Some(&stamp)).map(Reply::CreateTopics)
             }
@@ -280,6 +284,7 @@ impl Machine {
                 scram::alter(self.image(), request).map(Reply::AlterUserScramCredentials)
             }
             Request::IncrementalAlterConfigs(request) => {
+                // Besides settings, this API carries the changes of cluster mirrors and tables.
                 self.alter_settings(request, requester, permits).map(Reply::IncrementalAlterConfigs)
             }
             Request::AlterConfigs(request) => {
@@ -337,6 +342,8 @@ impl Machine {
             return Some(records);
         }
 
+        // Each `take_…` tells whether its task is due, and if so sets the next time. A task does a
+        // limited amount of work in one run; if more is left, `…_again` makes it due at once.
         let settings = &self.settings;
         if self.timers.take_balance(settings, now) {
             let (records, has_more) = self.balance_leaders();
@@ -385,6 +392,7 @@ impl Machine {
             self.next_offset - 1
         );
         self.next_offset = offset + 1;
+        // Any record postpones the no-op record that an idle controller writes.
         self.timers.wrote(&self.settings, now);
 
         // The partitions before the change, so that the index can drop their old entries.
@@ -393,7 +401,8 @@ impl Machine {
             .into_iter()
             .map(|id| (id, self.registration(id)))
             .collect();
-        // Drop derived data first: the replay removes the state from which it is looked up.
+        // Remove a deleted topic from the lookup tables first: the record has only its id, and
+        // after the replay the image no longer has its name.
         self.forget_removed_topic(record);
         self.delta.replay(record)?;
         for (id, before) in before {
@@ -446,6 +455,7 @@ impl Machine {
     fn update_derived_data(&mut self, offset: Offset, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic(topic) => {
+                // Track names that could collide in metrics, where `.` becomes `_`.
                 if let Some(metrics_name) = names::metrics_name(&topic.name) {
                     self.topics_by_metrics_name
                         .entry(metrics_name)
@@ -478,8 +488,8 @@ impl Machine {
             MetadataRecord::Config(config) if config.resource_type == ResourceType::BROKER.0 => {
                 self.refresh_config()
             }
-            // The records of the transaction take effect here at once, and for other nodes at its end. An abort
-            // restores this state.
+            // The records of a metadata transaction (KIP-868) take effect here at once, and for
+            // other nodes at its end. Keep the image from before it, which an abort restores.
             MetadataRecord::BeginTransaction(_) => self.transaction = Some(self.image().clone()),
             MetadataRecord::EndTransaction(_) => self.transaction = None,
             MetadataRecord::AbortTransaction(_) => self.undo_transaction(),

@@ -31,9 +31,11 @@ pub(crate) fn check_change(
     visible_tags: &[String],
     records: Vec<VersionedRecord>,
 ) -> Result<Vec<VersionedRecord>, ApiError> {
+    // Only changes of a topic's settings that can affect its masking need these checks.
     let Some((topic, before, after)) = topic_change(image, &records, masks::can_uncover) else {
         return Ok(records);
     };
+    // The settings that refine `masked.tags`, such as the tags with pseudonyms, must agree.
     check_details(image, config, &after)?;
 
     let mut uncovered = masks::uncovered_tags(&before, &after);
@@ -61,11 +63,14 @@ pub(crate) fn check_new(
     topic: &str,
     settings: &ConfigMap,
 ) -> Result<(), ApiError> {
+    // The settings that refine `masked.tags`, such as the tags with pseudonyms, must agree.
     check_details(image, config, settings)?;
     if tags_in(settings).next().is_none() {
         return Ok(());
     }
 
+    // Whether everybody may act on the cluster resource, and so fetch as a follower. With Open
+    // Policy Agent (OPA) as the authorizer, the ACLs say nothing about that.
     let is_cluster_open = config.allow_everyone_if_no_acl_found()
         && !config.has_opa()
         && !image.acls.by_id().values().any(|acl| acl.resource_type == AclType::Cluster.code());

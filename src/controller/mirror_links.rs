@@ -47,6 +47,7 @@ pub(super) fn decide_link(
             ));
         }
     };
+    // The request's entries are the link's settings, except for the one that names the action.
     for config in resource.configs.iter().filter(|config| config.name != ACTION) {
         match &config.value {
             Some(value) => after.settings.insert(config.name.clone(), value.clone()),
@@ -63,7 +64,8 @@ pub(super) fn decide_link(
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
 
-    // Releases up to 0.3.0 would misunderstand some settings, such as a prefix for topic names.
+    // Releases up to 0.3.0 would misunderstand some settings, such as a prefix for topic names. A
+    // link may have those only if all nodes announce that they know them.
     if after.needs_platforms_feature()
         && let Some(node) = support::LINKS.node_without(image, config)
     {

@@ -69,6 +69,8 @@ pub(super) fn check_effect(link: &Link, before: Option<&Link>) -> Result<(), Str
             Some(("ssl", rest)) => (TLS_SETTINGS.contains(&rest), protocol.has_tls()),
             Some(("sasl", rest)) => (SASL_SETTINGS.contains(&rest), protocol.has_sasl()),
             _ if key == BOOTSTRAP => {
+                // Refuse an address such as `SSL://host` without a security protocol: the prefix
+                // has no effect, but looks as if it enabled TLS.
                 check_prefixes(link, value)?;
                 continue;
             }

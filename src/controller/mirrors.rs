@@ -214,7 +214,8 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         ("pause", Mirroring | Paused) => after.phase = Paused,
         ("resume", Mirroring | Paused | Draining) => {
             after.phase = Mirroring;
-            // An interrupted drain has left stop positions, which no longer apply.
+            // During a drain, each partition stores the position at which it stops. The drain is
+            // called off, so these positions no longer apply.
             records =
                 change_partition_states(image, topic, |stored| Stored { stop: None, ..stored });
         }
@@ -222,10 +223,12 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         // A failover: stop without waiting for the source, which may be unreachable.
         ("stop-now", Mirroring | Paused | Draining) => {
             after.phase = Sealing;
-            // If asked for, the source topic is fenced against writes later. That makes no sense
-            // for a topic with another name, which does not take the place of its source.
+            // The source does not know of the failover, and would go on taking writes. If asked
+            // for, note that its topic is to be fenced later. That makes no sense for a topic with
+            // another name, which does not take the place of its source.
             let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
             after.handover = fences.then_some(Handover::FenceDue);
+            // A failover also ends a switch that is under way, without the other cluster.
             if let Some((peer, switch)) = switch {
                 records.push(crate::switches::abandon_switch(peer, switch));
             }
@@ -292,7 +295,9 @@ fn decide_partition(
     }
 
     let stored = Stored::decode(entry_of(resource, "state").unwrap_or_default());
-    // A partition has a stop position only while the topic stops, and is sealed only in `Sealing`.
+    // A partition's `stop` says where its mirrored records end. It may have one only while the
+    // topic is `Draining` or `Sealing`, and a sealed one only in `Sealing`. A stopped topic takes
+    // no reports.
     let fits_phase = match &stored.stop {
         Some(stop) => phase == Phase::Sealing || (phase == Phase::Draining && !stop.is_sealed),
         None => phase != Phase::Stopped,
@@ -301,6 +306,7 @@ fn decide_partition(
         return Err(invalid("The mirror report does not match the topic's current state."));
     }
 
+    // The new leader epoch is the next one, or the report's `epoch.min` if that is higher.
     let raised = raise_epoch(image, id, partition, current, parse_entry(resource, "epoch.min")?)?;
     let mut records = vec![partition_state_record(id, partition, &stored), raised];
     // `is_in_order` marks a graceful stop, for which the source has confirmed the end offsets. If
@@ -351,8 +357,9 @@ impl Machine {
         request: &IncrementalAlterConfigsRequest,
         permits: Permits<'_>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
-        // All resources are decided on the same state, so none may depend on another. Only reports,
-        // and changes of different topics, may therefore share a request.
+        // All resources are decided on the same state, so none may depend on another. So a request
+        // may have several resources only if all are brokers' reports, or all are changes of
+        // different topics. Their number is limited, and so is that of the topics' records.
         let resources = &request.resources;
         let are_reports = are_all(resources, REPORT, REPORTS_MAX);
         let are_topics = are_all(resources, TOPIC, TOPICS_MAX);
@@ -426,6 +433,13 @@ impl Machine {
     /// The broker has queried the source, and added the resulting *plan* to the request. A plan
     /// that was made for another state of the link or the topic is refused, so that the client
     /// tries again.
+    ///
+    /// What happens depends on the topic of that name:
+    ///
+    /// - If there is none, it is created.
+    /// - If it is already mirroring the same source topic over the same link, nothing changes.
+    /// - If it has any other mirror that has not stopped, the request is refused.
+    /// - Otherwise it keeps existing, and becomes a mirrored topic.
     fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
         let name = resource.resource_name.as_str();
         let plan = entry_of(resource, "plan")
@@ -447,11 +461,13 @@ impl Machine {
                 "The source's cluster id is too long: it may have {CLUSTER_ID_BYTES_MAX} bytes."
             )));
         }
-        // `__` names include the remote log metadata topic, which brokers write as ordinary clients.
+        // Internal topics are refused. They include the remote log metadata topic, which brokers
+        // write as ordinary clients, and a mirrored topic takes no writes of clients.
         if name.starts_with("__") {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
 
+        // The id of the local topic that the broker saw when it made the plan; zero if it saw none.
         let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
         let Some(topic) = self.topic(name).map(Arc::clone) else {
             // Refuse a request planned for a topic that was deleted since: it lacks the source's settings.
@@ -476,6 +492,7 @@ impl Machine {
                 if existing.phase == Phase::Mirroring && existing.link == mirror.link =>
             {
                 let is_same = existing.source_cluster == mirror.source_cluster
+                    // The id is zero if the source has no topic ids.
                     && (existing.source_topic.is_zero()
                         || existing.source_topic == mirror.source_topic);
                 let text =
@@ -496,12 +513,13 @@ impl Machine {
             _ => {}
         }
 
-        // The generation counts the starts of the topic's mirrors, so a current plan has a higher
-        // one.
+        // The generation counts the starts of the topic's mirrors. A plan whose generation is not
+        // above the stored one was made before the latest start.
         let is_outdated = existing.is_some_and(|existing| existing.generation >= mirror.generation);
         if is_outdated || planned_for != Some(topic.id) {
             return Err(changed_meanwhile(name));
         }
+        // A mirrored topic must keep its records in its replicas, which rules out `diskless.enable`.
         let excluded_key = EXCLUDED
             .into_iter()
             .find(|key| is_on(image.configs.value(ResourceType::TOPIC, name, key)));
@@ -587,9 +605,11 @@ impl Machine {
         };
 
         // Use the id that the plan asks for, because some clients fail when a topic changes its id.
-        // But never reuse an id of a present, deleted or formerly mirrored topic: a broker that was
-        // away may still have an old log with it. All nodes must support this. Otherwise the id is
-        // random.
+        // But the topic gets a random id in these cases:
+        // - The id is reserved (`ZERO`, `ONE`).
+        // - A present, deleted or formerly mirrored ("retired") topic has had the id: a broker that
+        //   was away may still have an old log with it.
+        // - Some node does not support switches.
         let image = self.image();
         let id = parse_entry::<TopicId>(resource, "new.id").ok().filter(|id| {
             ![TopicId::ZERO, TopicId::ONE].contains(id)
@@ -638,7 +658,8 @@ impl Machine {
         }
 
         if action == "confirm" {
-            // Before writing, the mirror's sync has the topic's mirror state confirmed: its metadata may be stale.
+            // The task that copies the source's settings has only its broker's metadata, which may
+            // be stale. So before it writes, it asks whether the mirror state that it sees is current.
             let believed = entry_of(resource, "state").and_then(Mirror::decode);
             return if believed == Some(mirror) {
                 Ok(Vec::new())
@@ -664,6 +685,8 @@ impl Machine {
                     )))
                 }
             }
+            // The offsets at which the logs were cut are no longer needed. The generation counts
+            // the mirror's starts, so comparing it rejects a late report about an earlier start.
             ("rewound", ..) if parse_entry::<i64>(resource, "generation")? == mirror.generation => {
                 Ok(forget_cuts(image, &topic))
             }

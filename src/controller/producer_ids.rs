@@ -52,7 +52,8 @@ impl Machine {
             return refusal(error.code);
         }
 
-        // If the response is lost or the broker dies, the block is not allocated again.
+        // The record moves `next_producer_id` past the block before the broker hears of it. So the
+        // block is not allocated again, even if the response is lost or the broker dies.
         let start = self.image().next_producer_id;
         let Some(next_producer_id) = start.checked_add(i64::from(BLOCK_SIZE)) else {
             tracing::error!(start, "no producer ids are left to allocate");

@@ -102,7 +102,8 @@ fn quota_records(
     Ok(records)
 }
 
-/// Validates an entity with Kafka's checks, in Kafka's order.
+/// Validates an entity with Kafka's checks, in Kafka's order. The entity maps each kind (user,
+/// client id or IP address) to a name, or to `None` for the default of that kind.
 fn check_entity(entity: &QuotaEntity) -> Result<(), ApiError> {
     if entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity"));

@@ -103,6 +103,8 @@ impl Machine {
                 let clean = version >= 3
                     && known_epoch == request.previous_broker_epoch
                     && has_all_directories;
+                // Take the previous incarnation out of its in-sync sets. After an unclean stop its
+                // replicas may lack records, and so are no longer eligible to lead either.
                 self.broker_shut_down(id, clean, &mut records);
                 // The epoch is the offset of the first of these records, which is unique to this registration.
                 record.broker_epoch = self.next_offset;
@@ -112,8 +114,9 @@ impl Machine {
 
         self.heartbeats.register(id, record.fenced);
         let broker_epoch = record.broker_epoch;
-        // The registration comes last: if the batches before it are the only ones that survive, the broker registers
-        // again, and all of this is repeated.
+        // These records may span several batches, and a failover may lose the later ones. So the
+        // registration comes last: if it is lost, the broker registers again, and the cleanup is
+        // repeated.
         records.push((
             MetadataRecord::RegisterBroker(record),
             self.image().features.metadata_version().register_broker_record_version(),
@@ -157,7 +160,8 @@ impl Machine {
         }
         self.check_features(&request.features)?;
 
-        // Vltava's own abilities, such as masking fields, are listed among the features.
+        // Vltava's own abilities, such as masking fields, are listed among the features. Refuse a
+        // broker that lacks an ability that the cluster uses.
         let features = broker_features(request);
         let names: Vec<_> = features.iter().map(|feature| &*feature.name).collect();
         let is_broker = true;
@@ -256,7 +260,8 @@ impl Machine {
             });
         }
 
-        // Refusing a Kafka controller's registration only informs the operator: it stays a voter in the quorum.
+        // A refusal only informs the operator: a Kafka controller stays a voter in the quorum,
+        // whether it is registered or not.
         let mut names: Vec<_> =
             request.features.iter().map(|feature| feature.name.as_str()).collect();
         if identity::is_marked(&request.unknown_tags) {

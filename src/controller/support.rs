@@ -14,7 +14,8 @@ use vltava_raft::events::VersionedRecord;
 
 impl Machine {
     /// Refuses a node that lacks an ability that the cluster uses. `features` are the names of the
-    /// features in its registration.
+    /// features in its registration. Each ability's `rule` says whether all nodes need it, or only
+    /// brokers. The error lists every missing ability, with the harm and the remedy.
     pub(crate) fn check_abilities(
         &self,
         features: &[&str],

@@ -139,6 +139,7 @@ fn open_for_writes(
         return Ok(Vec::new());
     }
 
+    // The request has one entry `end` for each partition, in the order of the partitions.
     let ends: Vec<Offset> = resource
         .configs
         .iter()
@@ -168,6 +169,7 @@ fn open_for_writes(
         ));
     }
 
+    // The mirror has stopped gracefully (`is_in_order`), and replaces its source by a switch.
     let handover = Some(Handover::Switched);
     records.push(mirror_record(
         topic.id,
@@ -217,6 +219,7 @@ impl Machine {
         match next.stage {
             // The switch begins, on either side.
             Stage::Awaiting | Stage::Leaving => {
+                // All nodes must support switches.
                 self.check_nodes()?;
                 let link =
                     mirrors::link(image, &next.link).ok_or_else(|| link_not_found(&next.link))?;
@@ -228,7 +231,8 @@ impl Machine {
                         link.name
                     )));
                 }
-                // A serial of 0 is the fence of a failover, which belongs to no switch.
+                // Each fence names its switch by a serial number, so a fence that is left shows an
+                // unfinished switch. Serial 0 marks the fence of a failover, which does not count.
                 if switches::under_way(image).is_some()
                     || switches::fences(image).any(|(_, fence)| fence.serial > 0)
                 {
@@ -241,7 +245,8 @@ impl Machine {
             Stage::Staying => records.extend(lift_fences(image, |fence| {
                 fence.peer == peer && fence.serial == next.serial
             })),
-            // A cluster that was left redirects its clients, and the one that serves them does not.
+            // While the entry `MOVED_KEY` exists, this cluster redirects its clients to the other
+            // one. It is set when they have left, and removed when this cluster serves them.
             Stage::Left if next.terms.moves_clients => {
                 records.push(entry_record(MOVED_KEY.to_owned(), Some(encode(&next))));
             }
@@ -309,10 +314,12 @@ impl Machine {
                 )));
             }
         } else {
-            // The fence follows a failover. Its request may be late: this topic may meanwhile have
-            // been mirrored back from the other cluster, or created again. Then it does nothing.
+            // The other cluster has failed over, and now fences its former source, this topic. All
+            // nodes must support fences. The request may be late: the topic may meanwhile have been
+            // mirrored back from the other cluster, or created again. Then it does nothing.
             self.check_nodes()?;
             let generation = parse_entry(resource, "generation")?;
+            // The generation counts the starts of mirrors in both directions.
             let is_mirrored_back = mirrors::mirror_of(image, topic.id).is_some_and(|mirror| {
                 mirror.source_cluster == id.peer && mirror.generation > generation
             });

@@ -50,6 +50,7 @@ fn swap_record(
     resource: &AlterConfigsResource,
 ) -> Result<VersionedRecord, &'static str> {
     let name = &resource.resource_name;
+    // The request has the entry that its sender expects, and the new one. `None` means no table.
     let [before, after] = swapped(resource).ok_or("The entry of the table cannot be read.")?;
     let present = tables::entry(image, name);
     let key = format!("{TABLE}{name}");
@@ -70,6 +71,8 @@ fn swap_record(
         if is_new_table {
             check_needs_table(image, *topic_id)?;
         }
+        // In the cluster's own catalog, the entry may point only to a metadata file in the table's
+        // folder. A table that is not created yet has no file.
         let is_in_folder = metadata.as_ref().is_none_or(|url| {
             url.starts_with(&format!("{folder}/metadata/")) && url.ends_with(METADATA_ENDING)
         });
@@ -114,6 +117,7 @@ pub(crate) fn check_change(
         return Ok(records);
     };
     let denied = |why: String| Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
+    // Each tag that this change adds to those shown in clear needs the permission to read it.
     for tag in unmasked_in(&after).filter(|tag| unmasked_in(&before).all(|old_tag| old_tag != *tag))
     {
         let name = tag_resource(tag, topic);
@@ -174,6 +178,8 @@ fn check_mode(
         .is_ok_and(|log_config| log_config.encryption_key.is_some())
     {
         "it is encrypted, and a table would have its records in clear.".to_owned()
+    // Every broker must be able to write tables, and also the mode `last` if the topic uses it: a
+    // table with only the last value of each key.
     } else if let Some(id) = support::TABLES.broker_without(image) {
         format!("broker {id} runs {}.", support::TABLES.lacked_by)
     } else if mode_in(settings) == Some(tables::Mode::Last)

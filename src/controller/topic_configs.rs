@@ -56,6 +56,8 @@ impl Machine {
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         if !overrides.is_empty() {
             dynamic::validate_topic(&self.config, overrides)?;
+            // Refuse masked fields that the cluster could not enforce, and settings that need a
+            // feature of Vltava that some broker lacks.
             crate::masks::check_new(self.image(), &self.config, topic, overrides)?;
             crate::support::check_new(self.image(), overrides)?;
         }

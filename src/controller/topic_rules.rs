@@ -138,14 +138,16 @@ pub(crate) fn check_settings(
     let Some(topic) = image.topics.by_name(name) else { return Ok(()) };
     let Some(rules) = rules_for(config, name) else { return Ok(()) };
 
-    // A mirror must follow its source: with a shorter retention, for example, it would lose records.
-    // So the mirrored settings count as if the topic had always had them.
+    // A mirror must follow its source even against a rule: with a shorter retention, for example,
+    // it would lose records. Only a newly broken rule is refused, so the mirrored changes are put
+    // into the `former` settings too, as if the topic had always had them.
     let follows_source = may_sync_mirror && mirrors::is_mirrored(image, name);
     let followed = changes
         .iter()
         .filter(|(key, _)| follows_source && keys::is_marked(TOPIC, key, Mark::Mirrored));
     let former = apply_changes(stored_settings(image, kind, name), followed);
     let settings = &apply_changes(former.clone(), changes);
+    // The partitions may differ in their number of replicas. `views` gives the topic once for each.
     let broken = views(topic, &former)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { settings, ..before }));
     refuse_if_broken(name, broken)
@@ -206,6 +208,8 @@ fn check_brokers(
         return Ok(());
     }
 
+    // Compute the rules, with the defaults that topics inherit, before and after the change. If
+    // the inherited values stay the same, no topic can break a rule.
     let current = stored_settings(image, ResourceType::BROKER, name);
     let former = rules_with(image, config, name, current.clone());
     let rules = rules_with(image, config, name, apply_changes(current, changes));
@@ -227,6 +231,8 @@ fn check_brokers(
         }
         let settings =
             image.configs.topic(&topic.name).map_or(&no_settings, |settings| &**settings);
+        // The topic itself does not change, only its defaults do, so it is the same view before and
+        // after. `views` gives the topic once for each number of replicas that its partitions have.
         let broken =
             views(topic, settings).find_map(|view| rules.newly_broken(&former, view, view));
         refuse_if_broken(&topic.name, broken)?;

@@ -35,7 +35,8 @@ struct DeletionTargets {
 }
 
 impl Machine {
-    /// Deletes the topics that the request names, by name or by id.
+    /// Deletes the topics that the request names, by name or by id. Each topic has its own result.
+    /// `permits` is the client's quota of created and deleted partitions.
     pub(crate) fn delete_topics(
         &self,
         request: &DeleteTopicsRequest,
@@ -126,6 +127,8 @@ impl Machine {
         let mut tenant_usage = TenantUsage::new(self.image());
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
+            // Check that no mirror, table or rule forbids more partitions, build their records, and
+            // count them against the limits of the topic's tenants.
             let decided = self
                 .check_growth(topic)
                 .and_then(|()| self.grow(topic, permits))

@@ -158,9 +158,10 @@ fn decide_each<C>(
     for &(kind, name, _) in &resources {
         *occurrences.entry((kind, name)).or_default() += 1;
     }
-    // Topics inherit settings from brokers, so changes of several such resources could together
-    // break a rule for topics (`topic.rule.*`), though each is checked alone. `decide_resource`
-    // prevents that.
+    // Each resource is checked alone, on the state before the request. But topics inherit settings
+    // from brokers, so two changes that each pass could together break a rule for topics
+    // (`topic.rule.*`). While there are such rules, `decide_resource` therefore refuses to change an
+    // inherited broker setting if the request also names a topic or another broker.
     let related_kinds = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
     let has_related =
         resources.iter().filter(|(kind, ..)| related_kinds.contains(kind)).count() > 1;
@@ -193,9 +194,9 @@ fn decide_each<C>(
         });
     }
 
-    // One request must not both tighten a retention and shorten the time in which that can be
-    // undone. This check concerns the request as a whole, so it fails every resource that had
-    // succeeded.
+    // A shorter retention deletes records, which `vltava undo` can bring back for a limited time.
+    // One request must not both shorten a retention and shorten that time. This check concerns the
+    // request as a whole, so it fails every resource that had succeeded.
     if let Err(error) = crate::undo::check_window(image, config.undo_window_ms(), &records) {
         let (code, message) = code_and_message(&Err(error));
         for result in results.iter_mut().filter(|result| result.error_code == 0) {

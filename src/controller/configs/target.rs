@@ -222,7 +222,9 @@ impl<'a> Target<'a> {
         keys::find(table, key).is_some()
     }
 
-    /// The records of valid changes. `after` are all settings of the resource after them.
+    /// The records for `changes`, which are already validated. `after` has all settings of the
+    /// resource after the changes. A new `min.insync.replicas` also resets the eligible leader
+    /// replicas (ELR, KIP-966), if that feature is on.
     fn records(&self, changes: Changes, after: &Settings) -> Vec<VersionedRecord> {
         let mut records = Vec::with_capacity(changes.len());
         let mut min_isr_changes = false;
@@ -245,6 +247,8 @@ impl<'a> Target<'a> {
             let topic = if self.kind == ResourceType::TOPIC { self.name } else { "" };
             let clear = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
             records.push((MetadataRecord::ClearElr(clear), 0));
+            // A partition without a leader gets its eligible replicas back: they do not depend on
+            // `min.insync.replicas`.
             records.extend(self.restore_eligible(after));
         }
         records

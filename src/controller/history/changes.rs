@@ -19,7 +19,8 @@ use vltava_security::vocabulary::in_words;
 pub(super) fn describe_records(image: &Image, records: &[VersionedRecord]) -> Vec<Event> {
     let mut new_partitions = BTreeMap::<TopicId, Vec<&PartitionRecord>>::new();
     for (record, _) in records {
-        // A mirror raises the leader epoch of a known partition with the same kind of record.
+        // A `PartitionRecord` does not always create a partition: a cluster mirror also writes one
+        // to raise the leader epoch of an existing partition. So check that the image lacks it.
         if let MetadataRecord::Partition(partition) = record
             && image.topics.partition_by_id(partition.topic_id, partition.partition_id).is_none()
         {
@@ -90,6 +91,7 @@ fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
             Kind::Access.event(format!("ended a delegation token of {owner}"))
         }
         Record::FeatureLevel(record) => {
+            // A feature's old and new level are worded like a change of a setting.
             let levels = [image.features.level(&record.name), record.feature_level]
                 .map(|level| Some(level.to_string()));
             let is_secret = false;

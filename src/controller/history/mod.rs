@@ -86,7 +86,8 @@ impl Machine {
     }
 
     /// What happened to a broker, and why, as far as the `change` of its registration shows it.
-    /// `request` is the request that led to the change, or `None` for a timer.
+    /// `request` is the request that led to the change, or `None` for a timer. Returns `None` for a
+    /// change that needs no event.
     fn cause_from_broker_change(
         &self,
         change: &BrokerRegistrationChangeRecord,
@@ -117,7 +118,9 @@ impl Machine {
     }
 }
 
-/// The cause that the history gives for the changes of partitions that `request` leads to.
+/// The cause that the history gives for the changes of partitions that `request` leads to: a
+/// leader's proposal, something that a broker did, or else an administrative request. The last
+/// names its user, unless this node itself has sent the request.
 fn cause_from_request(request: &ControllerRequest, context: &RequestContext) -> Cause {
     let (id, what) = match request {
         ControllerRequest::AlterPartition(_) => return Cause::Proposed,

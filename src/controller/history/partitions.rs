@@ -51,8 +51,9 @@ impl Machine {
     ) -> Vec<Event> {
         let mut sums = BTreeMap::<Effect, EffectSummary>::new();
         if let Cause::Broker(id, ..) = cause {
-            // What happened to the broker is told in the event of its leaving the in-sync sets. So
-            // that event must exist even if the broker has no partitions.
+            // A broker's fencing or shutdown has no event of its own: it is told in the event for
+            // `Effect::Left`, which lists the in-sync sets that the broker has left. So that event
+            // must exist even if the broker has no partitions.
             sums.entry(Effect::Left(*id)).or_default();
         }
 
@@ -64,6 +65,7 @@ impl Machine {
             find_effects(before, change, isr_min, &mut |effect, from, to| {
                 let sum = sums.entry(effect).or_default();
                 sum.event.add_partition(&topic.name, id.partition);
+                // `NONE` stands for "no leader", and is not a broker to list.
                 sum.from.extend(from.iter().filter(|id| **id != NONE));
                 sum.to.extend(to.iter().filter(|id| **id != NONE));
             });
@@ -84,6 +86,7 @@ fn find_effects(
     let replicas = change.replicas.as_ref().unwrap_or(&before.replicas);
     let adding = change.adding_replicas.as_ref().unwrap_or(&before.adding_replicas);
     let removing = change.removing_replicas.as_ref().unwrap_or(&before.removing_replicas);
+    // Reassignment. It is under way while replicas are being added or removed, and otherwise over.
     if change.replicas.is_some()
         || change.adding_replicas.is_some()
         || change.removing_replicas.is_some()
@@ -96,6 +99,7 @@ fn find_effects(
         }
     }
 
+    // Leadership. Only an unclean election puts a leader into the state `Recovering`.
     let leader = if change.leader == NO_LEADER_CHANGE { before.leader } else { change.leader };
     let effect = match (before.leader, leader) {
         _ if change.leader_recovery_state == LeaderRecoveryState::Recovering.code() => {
@@ -114,13 +118,14 @@ fn find_effects(
     for id in replicas {
         match (before.isr.contains(id), isr.contains(id)) {
             (true, false) => note(Effect::Left(*id), &[], &[]),
-            // A new leader that joins the set is told of by its election.
+            // A new leader that joins the set needs no such event: its election has one.
             (false, true) if *id != leader => note(Effect::Joined(*id), &[], &[]),
             _ => {}
         }
     }
 
-    // These are left out when the leader is lost or returns, because those events say more.
+    // Note when the in-sync set falls below `min.insync.replicas`, or reaches it again. This is
+    // left out when the leader is lost or returns, because those events say more.
     let was_below_min = before.isr.len() < isr_min;
     let is_below_min = isr.len() < isr_min.min(replicas.len());
     if !was_below_min && is_below_min && leader != NONE {

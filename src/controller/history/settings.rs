@@ -33,9 +33,9 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
     let values = [image.configs.value(kind, owner, name).map(str::to_owned), record.value.clone()];
     // The name of a broker resource is a node id, or empty for all brokers.
     Some(match (kind, owner.parse()) {
-        // Each reassignment sets the throttled replicas of its topics, and has an event of its own.
-        // The journal is the working state of the healer, the service that repairs the placement of
-        // replicas.
+        // Two settings would only be noise. Each reassignment sets the throttled replicas of its
+        // topics, and has an event of its own. The journal is the working state of the healer, the
+        // service that repairs the placement of replicas.
         _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
             return None;
         }
@@ -85,7 +85,9 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
     }
 
     // The remaining events are those of cluster mirrors, which copy topics from another cluster.
+    // After the prefix, the name of such an entry has the form `KIND:ID`.
     match name.strip_prefix(MIRROR)?.split_once(':')? {
+        // A setting of a link, by which this cluster reaches the other one.
         ("link", rest) => {
             let (link, key) = rest.split_once(':')?;
             describe_change(key, &format!(" of the link {link}"), values, link::is_secret(key))
@@ -104,6 +106,7 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
                 if values[1].is_some() { "fenced the topic" } else { "ended the topic's fence" };
             Some(Kind::Data.event(text).with_topic(image.topics.name(id.parse().ok()?)?))
         }
+        // A mirrored topic has entered another phase.
         ("topic", id) => {
             let phases = values.map(|state| Some(Phase::decode(&state?)?.name().to_owned()));
             let event = describe_change("the state of the mirror", "", phases, NOT_SECRET)?;

@@ -129,6 +129,9 @@ impl Machine {
 
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
+            // The `account` of a deleted topic notes its ACLs and the disks with its groups'
+            // offsets, so that a restore can warn of what has changed since.
+            //
             // A deleted topic is stored under its id. Other acts get a key from the offset of this
             // decision and their position in it.
             let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
@@ -147,6 +150,7 @@ impl Machine {
     /// The records that remove the oldest acts: those from before `window_start` while there are
     /// more than [`OLD_ACTS_MAX`], and any acts while there are more than [`ACTS_MAX`].
     fn remove_old_acts(&self, window_start: Millis) -> Vec<VersionedRecord> {
+        // Acts are among the entries that `copies` holds, so its size is a cheap upper bound.
         if self.image().configs.copies().len() <= OLD_ACTS_MAX {
             return Vec::new();
         }
@@ -240,12 +244,14 @@ fn destructive_changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change
                 let Some(acl) = image.acls.by_id().get(&removal.id) else { continue };
                 acl_bytes += encode(&**acl).len();
                 acls.push(Acl::clone(acl));
+                // An act is stored as the value of a setting. End the group well before that limit.
                 if acl_bytes > VALUE_BYTES_MAX / 2 {
                     changes.push(Change::Acls(std::mem::take(&mut acls)));
                     acl_bytes = 0;
                 }
             }
             MetadataRecord::Config(config) => {
+                // Only a change that can make brokers delete records counts, as of a retention.
                 let Some(before) = tightened(image, config) else { continue };
                 // Collect the old and the new value of each tightened setting, by resource.
                 let values =

@@ -67,7 +67,9 @@ impl Machine {
             _ => return Err(refuse(format!("{UNDO_SOURCE} cannot be read."))),
         };
 
-        // The records come from a deleted topic, or with `since` from the start of an existing one.
+        // The records come from a deleted topic. With `since`, they were instead deleted from the
+        // start of a topic that still exists. `former` describes that topic, and `deletion` is the
+        // stored record of its deletion, if it was deleted.
         let image = self.image();
         let (former, deletion) = match source.since {
             None => undo::deleted(image, source.topic_id).unzip(),
@@ -81,8 +83,8 @@ impl Machine {
             .ok_or_else(|| refuse("The topic of the records is unknown.".to_owned()))?;
 
         // Refuse to restore the same records twice by accident. The sender says how often it has
-        // seen them restored. If its broker lags, it may even take the restored topic for a
-        // namesake.
+        // seen them restored, and the controller may know of more. If the sender's broker lags, the
+        // sender may even take the restored topic for a namesake, and ask to replace it.
         let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
         let present = image.topics.id(name).and_then(|id| undo::source(image, id));
         let is_own_namesake =
@@ -116,10 +118,11 @@ impl Machine {
         }
 
         *settings = former.settings;
-        // Under another name the records would get a second table.
+        // Keep `iceberg.mode` only under the old name. Under another name, the records would be
+        // copied into a second Iceberg table.
         settings.retain(|key, _| key != tables::MODE || name == former.name);
         // Records from the start of a topic are old, so retention or compaction would delete them
-        // again.
+        // again. `UNLIMITED` has the settings that prevent both.
         if source.since.is_some() {
             settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
@@ -173,13 +176,14 @@ impl Machine {
     ) -> Vec<String> {
         let image = self.image();
         let old = former.name.as_str();
-        // The account is what the controller noted at the deletion. It is missing if it was too
-        // long.
+        // The account is what the controller noted at the deletion: the topic's ACLs, and the disks
+        // with the groups' offsets. It is missing if it was too long; the present ACLs then stand in.
         let account = deletion.account.as_ref();
         let mut former_acls =
             account.map_or_else(|| topic_acls(image, old), |account| account.acls.clone());
 
-        // ACLs that were removed with the topic, or since, protected it too.
+        // ACLs that were removed with the topic, or since, protected it too. A removal up to
+        // `TOGETHER_MS` before the deletion counts as part of it.
         for (_, act) in undo::acts(image, "acls") {
             if let Change::Acls(removed) = act.change
                 && act.time >= deletion.time.saturating_sub(TOGETHER_MS)
@@ -199,7 +203,7 @@ impl Machine {
         }
 
         // The groups' offsets for the topic are kept on the disks that coordinated them at the
-        // deletion.
+        // deletion. `numbers` are the partitions of the offsets topic that such a disk held.
         for (broker, dir, numbers) in account.iter().flat_map(|account| &account.coordinators) {
             let moved = numbers
                 .iter()
