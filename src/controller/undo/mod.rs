@@ -129,11 +129,9 @@ impl Machine {
 
         let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
-            // The `account` of a deleted topic notes its ACLs and the disks with its groups'
-            // offsets, so that a restore can warn of what has changed since.
-            //
             // A deleted topic is stored under its id. Other acts get a key from the offset of this
-            // decision and their position in it.
+            // decision and their position in it. A topic's `account` notes its ACLs and the disks
+            // with its groups' offsets, so that a restore can warn of what has changed since.
             let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
             let (key, account) = match &change {
                 Change::Topic(topic) => {
@@ -251,7 +249,7 @@ fn destructive_changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change
                 }
             }
             MetadataRecord::Config(config) => {
-                // Only a change that can make brokers delete records counts, as of a retention.
+                // Only a change that may delete more records counts, such as a shorter retention.
                 let Some(before) = tightened(image, config) else { continue };
                 // Collect the old and the new value of each tightened setting, by resource.
                 let values =
