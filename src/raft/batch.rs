@@ -42,7 +42,8 @@ fn corrupt(offset: Offset, error: &dyn std::fmt::Display) -> Error {
     Error::Corrupt(format!("metadata log: batch at offset {offset}: {error}"))
 }
 
-/// Decodes the records of one batch. The caller has checked its checksum.
+/// Decodes the records of one batch: either metadata records, or the quorum's own control records.
+/// The caller has checked the batch's checksum.
 fn decode_batch(batch: &Batch<'_>) -> Result<Decoded, Error> {
     let header = *batch.header();
     let offset = header.base_offset;

@@ -58,6 +58,7 @@ pub(super) fn check_voter_change(
              list, the cluster could have two leaders and lose metadata"
         );
     }
+    // The file lists the voters, so this stores the new ones for the next run's comparison.
     store.write_state(state, history)?;
     Ok(is_safe)
 }

@@ -92,6 +92,7 @@ impl MetadataCopy {
     pub fn read(files: &dyn Files, dir: &Path) -> Result<Option<Self>, Error> {
         let latest = snapshot::list(files, dir)?.pop().unwrap_or_default();
         let mut loader = Loader::default();
+        // The history of the voters and of `kraft.version`, from the control records.
         let mut history = History::default();
         let mut end = latest;
         if latest.offset > 0 {
@@ -132,7 +133,8 @@ impl MetadataCopy {
             return Ok(None);
         }
 
-        // A copy is unused if a recovery has written its last records, and no node has begun a
+        // Note whether the copy is the result of an earlier recovery from which no node has run
+        // yet. That is so if a recovery has written its last records, and no node has begun a
         // segment at its end since.
         lineage.push(Span::for_snapshot(end));
         let is_recovery = lineage.spans.last().is_some_and(|span| span.is_recovery);

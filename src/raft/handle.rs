@@ -472,10 +472,11 @@ impl Quorum {
         let position = query.position.offset;
         let is_voter = query.replica.is_some_and(|replica| self.voters().contains(replica));
 
-        // Find the high watermark that would be news to the fetcher: it must exceed `committed`.
-        // Records that the fetcher already has may have been committed since its last fetch. If it
-        // does not send its high watermark, assume the one in this response. A new leader reports
-        // none until it has passed the start of its epoch.
+        // The fetch also ends early when the high watermark passes `committed`, so that the fetcher
+        // soon learns that records that it already has are committed. `committed` is the high
+        // watermark that the fetcher knows, but at most the end of its log. If it does not send its
+        // high watermark, assume the one in this response. A new leader reports none until it has
+        // passed the start of its epoch, so nothing before that start is worth waking for.
         let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
         let known_high_watermark = query.high_watermark.min(answer.high_watermark);
         let committed = position.min(known_high_watermark).max(epoch_start);

@@ -187,9 +187,9 @@ impl QuorumActor {
                 "sent this node's voter report to the leader of the metadata quorum"
             );
 
-            // Only an update needs its answer: the outcome of the other reports shows in the log.
-            // It is not repeated if it has succeeded, or if the leader does not support the
-            // request.
+            // Only an update needs its answer: the machine sees the outcome of the other reports in
+            // the voter records of the metadata log. `Event::Reported` stops the machine from
+            // repeating an update that has succeeded, or that the leader does not support.
             let is_final = matches!(
                 code,
                 Ok(ErrorCode::None | ErrorCode::UnsupportedVersion)

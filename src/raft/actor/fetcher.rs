@@ -119,15 +119,17 @@ impl QuorumActor {
         let voters = Arc::clone(self.core.as_ref()?.machine.voters());
         let listener = self.quorum.listener().to_owned();
 
-        // A node with an objection looks for a leader of its own history among all controllers. So
-        // does a node whose leader stays unreachable: after a recovery, its stored voters and the
-        // addresses that other nodes have reported may be outdated.
+        // Skip the leader's known address, and ask all controllers in turn, in two cases. A node
+        // with an objection must find a leader of its own history. And if the leader has been
+        // unreachable for a fetch timeout, and the voters are in the log (`kraft.version` 1), the
+        // address may be outdated: `vltava storage recover` may have given the quorum other voters.
         let cutoff = self.spec.clock.monotonic() - self.spec.fetch_timeout_ms;
         let is_unreachable = self.following.failing_since.is_some_and(|since| since < cutoff);
         if let FetchTarget::Leader(id) = target
             && self.quorum.objection().is_none()
             && !(is_unreachable && self.quorum.kraft_version() > 0)
         {
+            // An address that another node has reported takes precedence over the voter set's.
             let reported = self.quorum.0.addresses.lock().get(&id).cloned();
             if let Some(address) = reported.or_else(|| voter_address(&voters, id, &listener)) {
                 return Some(address);
@@ -142,7 +144,7 @@ impl QuorumActor {
         candidates.extend(self.quorum.0.addresses.lock().values().cloned());
         if self.quorum.is_displaced() {
             // This node runs on a copied volume, whose stored addresses lead to the original
-            // cluster.
+            // cluster. So it uses only the controllers in its configuration.
             candidates = self.configured_controllers();
         }
         candidates.sort_unstable();
@@ -151,7 +153,7 @@ impl QuorumActor {
             self.spec.endpoints.iter().map(|endpoint| (&*endpoint.host, endpoint.port)).collect();
         candidates.retain(|(host, port)| !own_addresses.contains(&(&**host, *port)));
 
-        // Take the candidates in turn. There is no remainder if there are none.
+        // Take the candidates in turn. `checked_rem` gives `None` if there are no candidates.
         self.following.round = self.following.round.wrapping_add(1);
         let index = self.following.round.checked_rem(candidates.len())?;
         candidates.get(index).cloned()
@@ -180,6 +182,7 @@ impl QuorumActor {
             max_bytes: MAX_BYTES,
             topics: vec![FetchTopic {
                 topic: METADATA_TOPIC.to_owned(),
+                // The fixed id of the metadata topic.
                 topic_id: Uuid::ONE,
                 partitions: vec![partition],
                 ..Default::default()
@@ -306,6 +309,8 @@ impl QuorumActor {
             control,
         };
 
+        // Epochs and offsets can reveal another history even without a lineage, which Kafka's
+        // controllers do not send. A response of the current leader that passes ends an objection.
         if let Some(objection) = self.check_response(&fetched) {
             return self.refuse_answer(objection, ctx);
         }
@@ -313,6 +318,7 @@ impl QuorumActor {
         if fetched.code.is_none() {
             self.following.failing_since = None;
         }
+        // Each reason for a failure is logged only once. After a success, log them again.
         if self.quorum.objection().is_none() {
             self.following.logged_failures.clear();
         }
@@ -321,7 +327,8 @@ impl QuorumActor {
         if fetched.snapshot.is_some() {
             self.following.offered = lineage;
         }
-        // The machine sees only offsets. If it accepts them, `append_fetched` takes these bytes.
+        // The machine sees only offsets, so the bytes are put aside for the duration of this step.
+        // If the machine accepts the batches, `append_fetched` takes the bytes from there.
         self.following.fetched = bytes;
         self.step(Event::Fetched(fetched), ctx);
         self.following.fetched = Bytes::new();
@@ -446,6 +453,7 @@ impl QuorumActor {
         response: FetchSnapshotResponse,
         ctx: &mut Context<Self>,
     ) -> Result<(), Error> {
+        // The snapshot that the machine waits for must be the one whose file is being written.
         let awaited =
             self.core.as_ref().and_then(|core| core.machine.role().known_leader()?.snapshot);
         let downloading = self
@@ -495,6 +503,7 @@ impl QuorumActor {
             return Ok(());
         }
 
+        // Each part shows that the leader is alive, and so restarts the fetch timeout.
         self.step(Event::SnapshotProgress, ctx);
         if !is_complete {
             return self.fetch_snapshot(from, epoch, id, ctx);

@@ -204,8 +204,8 @@ fn write_snapshot(
 impl Handler<OfferImage> for QuorumActor {
     type Result = ();
 
-    /// Writes the image as a snapshot on the blocking pool. Ignores it if a snapshot is being
-    /// written, or the latest snapshot already covers it.
+    /// Writes the offered image of the committed metadata as a snapshot, on the blocking pool.
+    /// Ignores the offer if a snapshot is being written, or the latest snapshot already covers it.
     fn handle(&mut self, OfferImage(image): OfferImage, ctx: &mut Context<Self>) {
         let now = self.now();
         let Some(core) = &self.core else { return };
@@ -221,11 +221,12 @@ impl Handler<OfferImage> for QuorumActor {
         self.snapshotting = true;
         let files = Arc::clone(core.store.files());
         let dir = core.store.dir().to_owned();
+        // The image lacks the quorum's own state, so add that as of the snapshot's end.
         let (kraft_version, voters) = core.machine.history().at(id.offset);
         let voters = voters.map(voters_record);
         let contents = Contents { kraft_version, voters, ..Contents::default() };
-        // The bytes of the log that this snapshot will cover, which then no longer count towards
-        // the next.
+        // The bytes of the log that no snapshot covers yet count towards the next snapshot. Note
+        // how many this one will cover, to subtract them once it is written.
         let covered_bytes = core.uncovered_bytes;
         let backup = self.spec.backup.clone();
         let writing = vltava_runtime::blocking::spawn_blocking(move || {

@@ -213,6 +213,7 @@ impl QuorumActor {
         let partition = end_quorum_epoch::PartitionData {
             leader_id: self.spec.me.id,
             leader_epoch: epoch,
+            // Version 0 of the request names the successors by id, and later ones with directories.
             preferred_successors: to.to_vec(),
             preferred_candidates: candidates.collect(),
             ..Default::default()

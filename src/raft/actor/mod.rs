@@ -189,11 +189,13 @@ impl QuorumActor {
             spec.store.clone(),
             now,
         )?;
+        // The stored election state, the log's offsets and epochs, and the history of its voters.
         let Opened { state, mut shape, history } = opened;
         // A static quorum has its voters in the configuration, and not in the log.
         let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
         let voters = history.voters();
 
+        // Only controllers have endpoints. They warn of an unsafe edit of the configured voters.
         let is_controller = !spec.endpoints.is_empty();
         if is_controller {
             configured::check_voter_change(&store, state, &history)?;
@@ -203,8 +205,9 @@ impl QuorumActor {
         // sync.
         let leads_at_once = voters.is_only(spec.me) && lost.offset == 0;
         if !leads_at_once {
-            // A voter's fetch position promises the leader that the log before it is on disk. Also, unsynced records do
-            // not count as committed here, so subscribers would wait until the next record.
+            // Sync the log as it was found. A voter's fetch position promises the leader that the
+            // log before it is on disk. Also, this node treats only synced records as committed, so
+            // without the sync its subscribers would wait until the next record causes one.
             shape.synced = store.flush(now)?;
         }
 
@@ -221,6 +224,7 @@ impl QuorumActor {
             request_timeout_ms: spec.request_timeout_ms,
         };
 
+        // Share the voters and the log with the handles, which read them without a message.
         self.quorum.0.voters.store(Arc::clone(voters));
         self.quorum.0.view.store(Some(Arc::clone(store.log().view())));
         let monotonic = spec.clock.monotonic();
@@ -335,6 +339,7 @@ impl QuorumActor {
                 core.append_proposal(epoch, first, now);
                 self.flush_soon(ctx);
             }
+            // A proposal is committed or refused. Answer the proposer that waits for it.
             Effect::Committed { ticket, last } => {
                 let is_committed = true;
                 self.quorum.metrics().settled(ticket, is_committed, self.spec.clock.monotonic());
@@ -345,6 +350,7 @@ impl QuorumActor {
                 self.quorum.metrics().settled(ticket, is_committed, self.spec.clock.monotonic());
                 core.answer(ticket, Err(code));
             }
+            // A request to change the voters has its outcome.
             Effect::Changed { ticket, outcome } => {
                 if let Some(answer) = core.changes.remove(&ticket) {
                     // The caller may have gone.
@@ -360,8 +366,8 @@ impl QuorumActor {
                 core.is_current |= core.machine.has_caught_up();
                 core.store.set_high_watermark(high_watermark);
                 self.quorum.0.high_watermark.store(high_watermark, Ordering::Release);
-                // A commit shows that this node has the history of its leader, so it no longer
-                // refuses to follow.
+                // A node refuses to follow controllers whose log has another history than its own.
+                // A commit shows that it shares the history of its leader, so that refusal ends.
                 self.withdraw_objection();
                 self.deliver_events(ctx);
             }

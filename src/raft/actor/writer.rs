@@ -91,6 +91,7 @@ impl QuorumActor {
 
         let machine = &core.machine;
         let durable = core.durable;
+        // A state is *binding* if other nodes will rely on it: a new vote, or this node's leadership.
         let is_new_vote =
             state.voted.is_some() && (state.epoch, state.voted) != (durable.epoch, durable.voted);
         let is_binding = is_new_vote || state.leader_id == Some(machine.me().id);
@@ -117,6 +118,8 @@ impl QuorumActor {
             }
             Err(error) if error.is_shortage() && !machine.voters().is_only(machine.me()) => {
                 tracing::warn!(%error, "this node does not vote in the metadata quorum, because it cannot write its vote to disk");
+                // Drop the machine, which already holds the vote, so that no message reveals it.
+                // `begin` builds a new one from the files.
                 self.core = None;
                 ctx.run_later(SHORTAGE_RETRY, Self::begin);
                 Ok(())
@@ -149,6 +152,7 @@ impl QuorumActor {
         }
 
         self.syncing = true;
+        // Note since when the log has been waiting for its disk: a leader resigns if that is long.
         self.stalled_since.get_or_insert(self.spec.clock.monotonic());
         #[cfg(debug_assertions)]
         let name = format!("{}-{}", self.spec.cluster_id, self.spec.me.id);
@@ -170,8 +174,8 @@ impl QuorumActor {
                 Ok(task) => {
                     actor.stalled_since = None;
                     core.store.flushed(&task, now);
-                    // Use the recovery point: if the log was truncated during the sync, records appended since are not
-                    // synced.
+                    // Ask the log how far it is synced (its recovery point), instead of taking its
+                    // end: it may have been truncated and appended to during the sync.
                     let end = core.store.log().recovery_point();
                     actor.step(Event::Synced { end }, ctx);
                     if actor.has_unsynced_records() {

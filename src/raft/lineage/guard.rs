@@ -176,13 +176,14 @@ impl Quorum {
 
         let ours = guard.lineage.load();
         let theirs = Lineage::from_tags(tags);
-        // This node cannot take part if it keeps out of elections, or has not read its own lineage
-        // yet.
+        // This node cannot take part if it keeps out of elections, as a displaced node does, or one
+        // that a recovery has left behind. Nor can it compare lineages before it has read its own.
         if self.abstains() || (ours.is_none() && theirs.is_some()) {
             return Err(ErrorCode::BrokerNotAvailable);
         }
 
-        // A fetcher is reported as a problem for as long as it says that it has an objection.
+        // `stranger` is the fetcher that this node reports as a problem. A fetcher is noted there
+        // while it says that it has an objection, and is taken out again once it no longer does.
         if let Some(id) = fetcher
             && tags.get(tag::OBJECTION).is_some()
         {
@@ -303,15 +304,18 @@ impl QuorumActor {
             Some(voter) if voters.contains(me) => voter.endpoint_for(listener),
             _ => None,
         };
+        // Compare the present settings with the stored state, to see whether the volume has moved.
         let has_moved = match stored_endpoint {
-            // A voter has moved if its own address has changed.
+            // A voter has moved if its own address has changed. A host name that is only guessed
+            // does not count against one that an operator has configured.
             Some(stored_endpoint) => {
                 let current = core.machine.settings.voter();
                 !current.endpoints.contains(stored_endpoint)
                     && voters.is_outdated_by(&current, self.spec.is_host_guessed)
             }
-            // Any other node has moved only if all its configured controllers are new. Unchanged
-            // settings may name an alias, or controllers that have all been replaced since.
+            // Any other node has moved only if all its configured controllers differ from those with
+            // which it last followed a leader. Unchanged settings prove nothing: they may name the
+            // voters by an alias, or name controllers that have all been replaced since.
             None => {
                 let earlier = &core.store.ledger().stored.servers;
                 !earlier.is_empty() && !earlier.iter().any(|server| configured.contains(server))
@@ -326,8 +330,8 @@ impl QuorumActor {
             .filter_map(|voter| voter.endpoint_for(listener))
             .map(|endpoint| host_port(&endpoint.host, endpoint.port))
             .collect();
-        // A voter will send a probe to its own stored address. Its seed lets it recognize that
-        // probe.
+        // A voter will send a probe to its own stored address. The probe carries this node's random
+        // seed, by which the node recognizes the probe if it arrives here.
         let probe = stored_endpoint
             .map(|endpoint| ((endpoint.host.clone(), endpoint.port), self.spec.seed.to_be_bytes()));
         Some(Displaced { voters: addresses.join(", "), probe })
@@ -369,8 +373,9 @@ impl QuorumActor {
             return None;
         }
 
-        // A leader with an older epoch than this log may only be cut off from its quorum, and
-        // resigns soon. If it stays, the controllers have lost metadata.
+        // A leader with an older epoch than this log may only be cut off from its quorum, and then
+        // resigns soon. So it is tolerated for a few fetch timeouts. If it is still the leader after
+        // that, the controllers have lost metadata.
         let core = self.core.as_ref()?;
         let epoch = fetched.leader.epoch;
         let own_epoch = core.machine.shape().last_epoch();

@@ -112,11 +112,14 @@ impl Ledger {
     /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`, by combining the
     /// log's batches with both files. Changes no file.
     pub(crate) fn read(files: &dyn Files, dir: &Path, latest: SnapshotId) -> Result<Self, Error> {
+        // `promised` is the committed offset in the file. `epoch` and `mark` identify the span of
+        // the record before it.
         let committed: Option<Committed> = read_file(files, &dir.join(COMMITTED))?;
         let (promised, epoch, mark) = committed.unwrap_or_default();
         let mut ledger = Self { promised, ..Self::default() };
 
-        // Scan the log. Only the changes after the committed offset still wait for their commit.
+        // Scan the log, to build its spans. `append` also lists in `changes` the batches that change
+        // metadata and wait for their commit. Those up to `promised` or the snapshot do not wait.
         scan(files, dir, |batch| {
             ledger.append(batch);
             if batch.header().next_offset() <= promised.max(latest.offset) {

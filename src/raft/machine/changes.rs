@@ -101,6 +101,7 @@ impl Machine {
             _ => self.epoch(),
         };
         self.check_leader(epoch)?;
+        // No other change may be under way, and a record of this leader's epoch must be committed.
         let high_watermark = self.check_idle()?;
         let level = self.history.kraft_version();
         if let VoterChange::Update { voter, .. } = &change
@@ -109,8 +110,8 @@ impl Machine {
             return Err(ErrorCode::InvalidRequest.into());
         }
 
-        // A static quorum cannot change. Its leader only remembers the voters' details, for an
-        // upgrade.
+        // In a static quorum (`kraft.version` 0) the voters cannot change. The leader only remembers
+        // the details that they report, which it needs to move them into the log at an upgrade.
         if level < DYNAMIC {
             return match change {
                 VoterChange::Update { voter, .. } => self.remember_fixed_voter(ticket, voter),
@@ -127,6 +128,7 @@ impl Machine {
             Stage::Asking(voter) => Effect::AskVersions { ticket, voter: voter.clone() },
             _ => Effect::VotersDue,
         };
+        // Whether the answer waits for the commit, or is sent as soon as the voters are appended.
         let ack_when_committed = match change {
             VoterChange::Add { ack_when_committed, .. } => ack_when_committed,
             VoterChange::Remove(_) => true,
@@ -308,6 +310,7 @@ impl Machine {
         if upgrade != has_fixed_voters {
             return refuse(ErrorCode::InvalidUpdateVersion);
         }
+        // For an upgrade, take the voters with the details that they have reported to this leader.
         let voters = if upgrade {
             let reported = leader.known_voters.as_deref();
             reported.filter(|voters| voters.check_upgrade(DYNAMIC).is_ok()).cloned()
@@ -321,6 +324,7 @@ impl Machine {
 
         // With an upgrade, the record of `kraft.version` comes before that of the voters.
         let count = voters_len(upgrade);
+        // This only reserves the offsets in the log's outline. The effect below writes the records.
         let first = self.shape.append(epoch, count);
         let last = first + count - 1;
         leader.waiting.push_back(Waiting { ticket, last });

@@ -43,7 +43,7 @@ impl Machine {
         request: &ElectionRequest,
         now: Millis,
     ) -> (ElectionAnswer, Vec<Effect>) {
-        // The node is stopping.
+        // A resigned node that plans no further election is stopping.
         if let Role::Resigned(Resigned { election_at: None, .. }) = self.role {
             let code = Some(ErrorCode::BrokerNotAvailable);
             return (ElectionAnswer { code, granted: false }, Vec::new());
@@ -122,18 +122,19 @@ impl Machine {
             return (false, Vec::new());
         }
 
-        // The candidate or this node may have become a voter by a record that this log lacks. A
-        // controller that knows no voters at all may even lack the record that moved them into the
-        // log.
+        // Normally both nodes must be voters. But the candidate or this node may have become one by
+        // a record that this log lacks. That is possible if the voters are kept in the log, or if
+        // this node knows no voters at all. It allows for that only while it hears no leader.
         let voters = self.voters();
         let are_both_voters = voters.contains(candidate) && voters.contains(me);
         let voters_may_be_in_log = self.history.kraft_version() > 0 || voters.is_empty();
         let may_be_new_voter = voters_may_be_in_log && !self.hears_leader();
         let is_later_epoch = epoch > self.epoch();
         if !are_both_voters && !may_be_new_voter {
-            // A candidate that was removed while it was cut off may have a later epoch than the
-            // leader, so it could never follow that leader. Move to its epoch. A pre-vote raises no
-            // epoch, so this happens once.
+            // The vote is refused. But a candidate that was removed while it was cut off may have a
+            // later epoch than the leader, so it could never follow that leader. This node therefore
+            // moves to the candidate's epoch, so that the next leader has a later one. A pre-vote
+            // does not raise the candidate's epoch, so this happens only once.
             let is_dynamic_voter = self.history.kraft_version() > 0 && voters.contains(me);
             if pre_vote && is_later_epoch && is_dynamic_voter {
                 return (false, self.move_to(epoch, None, now));
@@ -218,7 +219,8 @@ impl Machine {
         let current = self.leader();
         let is_second_leader =
             epoch == current.epoch && current.leader_id.is_some_and(|id| id != leader_id);
-        // Only fixed voters prove this: voters in the log may have changed since this node read it.
+        // A leader must be a voter. That can be checked only with fixed voters (`kraft.version` 0):
+        // voters in the log may have changed since this node read it.
         let is_no_voter =
             self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
         // A sole voter refuses any other leader, except the one it follows, which may just have
@@ -285,6 +287,7 @@ impl Machine {
             self.learn_leader(LeaderAndEpoch { leader_id: Some(leader_id), epoch }, now);
 
         let me = self.settings.me;
+        // This node's place among the successors determines how long it waits before it stands.
         let rank =
             successors.iter().position(|key| self.check_voter(*key).is_ok() && key.id == me.id);
         let delay_ms = self.succession_delay(rank, successors.len());
@@ -457,6 +460,8 @@ impl Machine {
         let Role::Candidate(candidate) = &self.role else { return Vec::new() };
         let candidate = candidate.clone();
         let epoch = candidate.epoch;
+        // Reserve the offsets of the epoch's first records. They include the voters if these are not
+        // in the log yet, or if this node's endpoints have changed.
         let (first, writes_voters) = self.begin_log(epoch);
 
         let others = self.other_voters();
@@ -469,10 +474,12 @@ impl Machine {
                 self.voters().updated(self.settings.voter(), is_fixed).map(Arc::new);
         }
         if !others.is_empty() {
+            // Start the timer by which the leader resigns unless a majority fetches in time.
             leader.expect_followers(now, &self.settings);
         }
         let granting = candidate.ballot.granting().collect();
         self.role = Role::Leader(leader);
+        // A leader does not fetch, so drop any planned retry of a fetch.
         self.retry_at = None;
 
         let mut effects = vec![

@@ -103,6 +103,8 @@ impl Machine {
         let end = self.shape.end;
         let epoch = self.epoch();
         let timeout_ms = self.settings.fetch_timeout_ms;
+        // An observer that could not reach its leader was asking other nodes. One has answered, so
+        // it goes back to the leader.
         if let Role::Observer(role) = &mut self.role {
             role.is_leader_lost = false;
         }
@@ -118,9 +120,10 @@ impl Machine {
             return self.back_off(now);
         }
 
+        // The leader has answered: restart the fetch timeout, and end any backoff.
         leader.is_live = true;
-        // The node counts as caught up once it reaches the first high watermark that this leader
-        // has sent.
+        // `goal` is the first high watermark that this leader has sent. The node counts as caught up
+        // once it reaches that offset.
         leader.goal = leader.goal.or(fetched.high_watermark);
         leader.deadline = now + timeout_ms;
         self.retry_at = None;
@@ -214,6 +217,7 @@ impl Machine {
             latest = epoch;
         }
 
+        // Update the log's outline and the history of the voters. The effect writes the bytes.
         for &(epoch, first, last) in &fetched.batches {
             self.shape.append(epoch, last + 1 - first);
         }

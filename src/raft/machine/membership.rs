@@ -92,7 +92,8 @@ impl Machine {
         let retry_at = self.retry_at;
         let was_fetching = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
         let mut effects = self.enter_role(role);
-        // Keep the fetch that is in flight or scheduled across the role change.
+        // `enter_role` cancels a planned retry of the fetch, so restore it. A node that was standing
+        // for election was not fetching, and starts now.
         self.retry_at = retry_at;
         if !was_fetching {
             effects.extend(self.fetch_now());
@@ -102,7 +103,11 @@ impl Machine {
 
     /// Updates `seat`, which tells whether this node is or was a voter, from the committed voters.
     /// A node that has lost its disk may then rejoin, but one that an operator has removed does
-    /// not.
+    /// not. The seat becomes:
+    ///
+    /// - `Held` once the node has been a voter with its present disk. It stays so after a removal.
+    /// - `Former` while the voters have this node's id with another disk.
+    /// - `Vacant` when that entry has been removed, so that the node may take its place.
     ///
     /// Only with `controller.quorum.auto.format.enable`. Does nothing until the node has caught up,
     /// because old records say nothing about the present.
@@ -116,7 +121,8 @@ impl Machine {
         let (_, Some(voters)) = self.history.at(committed) else { return };
         let me = self.settings.me;
 
-        // A node that lags may learn with one response that it was added and removed.
+        // A node that lags may learn with one response that it was added and removed. So look at all
+        // voter sets since the offset of the last update, and not only at the latest.
         let since = self.seat_at.replace(committed).unwrap_or(committed);
         let was_voter = self.history.names(me, since..committed);
 

@@ -294,7 +294,9 @@ impl Machine {
             Event::Synced { end } => self.synced(end, now),
             Event::Fetched(fetched) => self.fetched(&fetched, now),
             Event::FetchFailed { disconnected } => self.fetch_failed(disconnected, now),
+            // Fetched records could not be written, so the log really ends at `end`.
             Event::Unwritten { end } => self.unwritten(end, now),
+            // A part of a snapshot has arrived, so the leader is alive: restart the fetch timeout.
             Event::SnapshotProgress => {
                 if let Some(leader) = self.role.known_leader_mut() {
                     leader.deadline = now + self.settings.fetch_timeout_ms;
@@ -310,9 +312,11 @@ impl Machine {
                 // A later snapshot may have come from the leader while this one was written.
                 let latest = if latest.offset > snapshot.offset { latest } else { snapshot };
                 self.shape.snapshots = Some((oldest, latest));
+                // Voter sets that the snapshot has superseded are no longer needed.
                 self.history.forget_before(latest.offset);
                 Vec::new()
             }
+            // Old segments and snapshots were deleted.
             Event::Cleaned { start, oldest } => {
                 self.shape.advance_start(start);
                 let latest = self.shape.snapshots.map_or(oldest, |(_, latest)| latest);
@@ -361,6 +365,8 @@ impl Machine {
     /// Handles one deadline that has passed. If more are due, the actor ticks again, because
     /// [`Self::next_wake`] still returns them.
     fn tick(&mut self, now: Millis) -> Vec<Effect> {
+        // First the deadlines of no single role: a voter change that has timed out, and this node's
+        // request to the leader about its own voter entry.
         if let Some(effects) = self.expire_change(now) {
             return effects;
         }
@@ -381,7 +387,8 @@ impl Machine {
             Role::Resigned(Resigned { election_at: Some(deadline), .. }) if *deadline <= now => {
                 self.return_from_resignation(now)
             }
-            // An observer cannot stand for election, so it asks the other nodes for the leader.
+            // The leader has been silent for too long. An observer cannot stand for election, so it
+            // forgets that leader, and asks the other nodes who leads.
             Role::Observer(role)
                 if role.leader.as_ref().is_some_and(|leader| leader.deadline <= now) =>
             {

@@ -156,6 +156,9 @@ impl Shape {
 
     /// Compares this log with that of a fetcher, which ends at `position` (KIP-595, KIP-630). A
     /// *cleaned* log is one whose first records were deleted after a snapshot.
+    ///
+    /// The fetcher needs the latest snapshot, or has diverged and must truncate its log, or has a
+    /// prefix of this log (`Same`).
     pub(crate) fn compare(&self, position: OffsetAndEpoch) -> Compared {
         let OffsetAndEpoch { offset, epoch } = position;
 

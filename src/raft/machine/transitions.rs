@@ -17,7 +17,7 @@ impl Machine {
         let me = self.settings.me;
         let other_leader = named.leader_id.filter(|id| *id != me.id);
         let is_news = match &self.role {
-            // The node is stopping.
+            // A resigned node that plans no further election is stopping.
             Role::Resigned(Resigned { election_at: None, .. }) => false,
             role if named.epoch != role.epoch() => named.epoch > role.epoch(),
             // Within the same epoch, only a node that knows no leader has anything to learn.
@@ -80,6 +80,7 @@ impl Machine {
         let old_state = self.election_state();
         let mut cleanup = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
+            // Refuse the proposals that wait for their commit, and any pending change of the voters.
             cleanup.extend(leader.waiting.drain(..).map(refuse));
             cleanup.extend(abandon(leader.change.take()));
             let kept = self.shape.synced.max(leader.epoch_start);

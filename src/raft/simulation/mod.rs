@@ -168,6 +168,7 @@ impl World {
             Happening::Reply { from, to, reply } => self.reply(from, to, reply),
             Happening::Wake(id) => {
                 let node = self.nodes.get_mut(&id).expect("a node");
+                // Ignore a timer that has been replaced by a later one.
                 if node.wake.take_if(|time| *time <= self.now).is_some() {
                     self.step(id, Event::Tick);
                 }
@@ -175,7 +176,7 @@ impl World {
             Happening::Synced { node, end, cuts } => {
                 let disk = self.nodes.get_mut(&node).expect("a node");
                 // A sync that began before a crash or a truncation says nothing about the present
-                // log.
+                // log. `cuts` counts those, so it must be the same as at the start of the sync.
                 if disk.machine.is_some() && disk.cuts == cuts {
                     disk.synced = disk.synced.max(end);
                     let end = disk.synced;
@@ -270,6 +271,7 @@ impl World {
             Effect::AppendLeaderChange { epoch, bootstrap, .. } => {
                 self.checker.lead(id, epoch, &node.log);
                 node.log.push(Entry { epoch, tag, control: Control::Other });
+                // The leader also writes `kraft.version` 1 and the voters.
                 if bootstrap {
                     self.append_voters(id, epoch, Some(1));
                 }
@@ -292,6 +294,7 @@ impl World {
             Effect::Truncate(to) => {
                 node.log.truncate(at(to));
                 node.synced = node.synced.min(to);
+                // Counting the truncation voids any sync that is under way.
                 node.cuts += 1;
                 self.sync(id);
             }
@@ -311,6 +314,7 @@ impl World {
             Effect::RequestVotes { .. } | Effect::BeginEpoch { .. } | Effect::EndEpoch { .. } => {
                 self.tell_voters(id, effect);
             }
+            // The remaining effects concern changes of the voters.
             effect => self.perform_change(id, effect),
         }
     }
@@ -438,6 +442,8 @@ impl World {
             }
             Request::Snapshot { id, epoch, snapshot } => {
                 let allowed = machine.fetch_snapshot(replica, epoch, now);
+                // A node has one snapshot, which ends at its log's start. The simulation keeps the
+                // records before that, and sends them as the snapshot's contents.
                 if allowed.is_ok() && snapshot.offset == node.start {
                     let entries = node.log[..at(snapshot.offset)].to_vec();
                     Reply::Snapshot { id, snapshot, entries }
@@ -452,7 +458,8 @@ impl World {
     }
 
     /// Delivers the response of node `from` to node `to`. The response to a fetch counts only if
-    /// its `id` is that of the fetch under way; a late or repeated one is dropped.
+    /// its `id` is that of the fetch under way, `node.fetch`. That number then advances, so a late or
+    /// repeated response is dropped.
     fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
         let node = self.nodes.get_mut(&to).expect("a node");
         let event = match reply {
@@ -478,6 +485,7 @@ impl World {
                 }
                 node.start = snapshot.offset;
                 node.synced = snapshot.offset;
+                // The control records that the snapshot carries: `kraft.version` and the voters.
                 let control = summary(&entries);
                 node.log = entries;
                 node.cuts += 1;

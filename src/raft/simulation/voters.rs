@@ -51,7 +51,8 @@ impl World {
     }
 
     /// Has each leader add or remove a random voter, possibly itself, and schedules the next
-    /// change.
+    /// change. Voters change only while faults are injected. There may be several leaders, because
+    /// a deposed one may not know it yet.
     pub(super) fn change_voters(&mut self) {
         if self.faulty {
             let leads = |node: &Node| {
@@ -89,12 +90,14 @@ impl World {
     /// nodes join by themselves, there are at least three voters, no voter change is under way, and
     /// no other disk is lost.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
+        // The latest committed voter set.
         let committed = &self.checker.committed;
         let voters = committed.iter().rev().find_map(|entry| match &entry.control {
             Control::Voters(voters) => Some(voters.clone()),
             _ => None,
         });
         let Some(voters) = voters.filter(|voters| self.joins && voters.len() >= 3) else { return };
+        // Neither the committed voters nor the node's own list it with a disk that it has lost.
         let has_its_disk = |id: NodeId, node: &Node| {
             let lists_disk = |set: &VoterSet| {
                 set.get(id).is_none_or(|voter| voter.key == key(id, node.directory))

@@ -107,11 +107,12 @@ impl Store {
             files.create_dir(&dir).map_err(Error::io(dir.display()))?;
         }
 
-        // Create the file that notes the committed offset. On a full disk the first commit tries
-        // again.
+        // Create the file `quorum-committed`, which notes the committed offset. A failure is
+        // ignored: on a full disk the first commit tries again.
         let _ = Ledger::create(&*files, &dir);
-        // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
-        // is durable.
+        // An earlier process may have died between renaming a file and syncing its directory. Sync
+        // the directories now, or this node could act on a vote or a snapshot that a power failure
+        // would still take back.
         for synced in [log_dir, &dir] {
             files.fsync_dir(synced).map_err(Error::io(synced.display()))?;
         }
@@ -137,8 +138,9 @@ impl Store {
         let options = OpenOptions {
             // The records that a snapshot covers were on the disk before it was written.
             recovery_point: latest.map_or(0, |id| id.offset),
-            // Rewrite the log after the recovery point. A sync may have failed, also in an earlier process: then
-            // records can be read that never reached the disk, and no later sync covers them.
+            // `reopened` has the records after the recovery point written again. If a sync has
+            // failed, even in an earlier process, the page cache may show records that never reached
+            // the disk, and no later sync would write them.
             reopened: true,
             cache,
             now,
@@ -281,6 +283,7 @@ impl Store {
                     history.add(offset, &control);
                 }
             }
+            // Stop if the read has made no progress.
             if data.next_offset <= from {
                 break;
             }
@@ -432,8 +435,8 @@ impl Store {
             from = last + 1;
         }
 
-        // `take` gives nothing while a transaction is open. The loader's image is then the one
-        // before it.
+        // `take` publishes the image as of the last replayed batch. It gives nothing while a
+        // transaction is open; the loader's image is then the one from before the transaction.
         match end.and_then(|end| loader.take(end)) {
             Some((image, _)) => Ok(image),
             None => Ok(loader.image().clone()),
