@@ -40,12 +40,14 @@ impl World {
     /// Makes a node miss records for longer than tombstones are kept, in one of the ways of
     /// [`Absence`]. Afterwards its replica of the compacted topic is checked.
     pub(super) async fn stay_away(&mut self) {
+        // End the present faults, and choose a node that may lose records. The power stays on here.
         let Some(node) = self.choose_for_power_failure().await else { return };
         self.event_log.count(Event::LongAbsence, 1);
         let absence =
             [Absence::OldDisksReturn, Absence::OthersRestart, Absence::Plain][self.random.below(3)];
 
         self.stop_node(node).await;
+        // A copy of the node's files as they are now.
         let old_disks = self.machines[node].files().after_kill();
         if absence == Absence::OldDisksReturn {
             self.start(node);
@@ -59,6 +61,7 @@ impl World {
             && !self.machines[node].has_unreplicated_topic()
         {
             self.event_log.note(format!("node {} gets its old logs back", self.machines[node].id));
+            // From now on no other node may die, until all replicas are in sync again.
             self.mark_losing_records(node);
             self.machines[node].put_back_logs(&self.network, &old_disks);
         } else if absence == Absence::OthersRestart {
@@ -75,8 +78,9 @@ impl World {
     /// Copies a replica of the compacted topic, to a broker or to another disk, more slowly than
     /// tombstones are removed. A node may restart meanwhile, which can change the leader.
     pub(super) async fn move_slowly(&mut self) {
-        // Not with racks: there the healer, which reassigns replicas automatically, would choose
-        // other brokers for the topic.
+        // Skip the fault in a run with racks: there the healer, which reassigns replicas
+        // automatically, would choose other brokers for the topic. Also skip it unless all replicas
+        // come into sync, and no node has a damaged segment.
         if self.site.features.racks
             || !self.recover_fully().await
             || self.node_with_damage.is_some()

@@ -51,6 +51,8 @@ impl World {
         self.slow_all_links();
         self.start(node);
 
+        // Wait for the moment at which a leader proposes the node, while a third node is the active
+        // controller.
         if let Some((leader, controller)) =
             self.wait_for(|world| world.leader_and_controller(node)).await
         {
@@ -66,6 +68,8 @@ impl World {
 
             self.take_power(node);
             self.start(node);
+            // Wait until the controller knows the new incarnation. Then open the node's logs, so
+            // that the checks of the invariants see which records it has lost.
             self.wait_for(|world| world.is_unfenced_by(controller, node).then_some(())).await;
             self.open_logs(node).await;
 

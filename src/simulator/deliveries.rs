@@ -90,19 +90,22 @@ impl Deliveries {
         }
 
         let partition = self.partition(tp);
+        // Note how many fetches had gone unanswered before this first delivery. Those cannot have
+        // delivered any later record.
         if count == 1 {
             partition.first_deliveries.entry(offset).or_insert(*unanswered);
         }
-        // Stored relative to the unanswered fetches so far. Adding their number at a later time
-        // then gives the most deliveries that the record can have had by then.
+        // Each fetch that goes unanswered from now on may deliver the record again, unseen. Instead
+        // of updating all records then, store the count minus the unanswered fetches so far. Adding
+        // their number at a later time gives the most deliveries that the record can have had.
         let deliveries = i64::from(count) - unanswered;
         let new = Record { deliveries, may_be_done: false, accepted: None };
         let record = partition.records.entry(offset).or_insert(new);
         record.deliveries = record.deliveries.max(deliveries);
 
         // A record must not be delivered by a fetch that was sent after its acceptance was
-        // confirmed. Another node may be a replaced leader, which is allowed to; `check` decides
-        // that later.
+        // confirmed. If another node has confirmed it, this one may be a former leader that does not
+        // know of its replacement, which is excusable. `check` decides about those suspects later.
         match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
             Some((confirmer, _)) if confirmer == *node => self.report_redelivery(tp, offset, *node),
             Some(_) => self.suspects.push((tp.clone(), offset, *node)),

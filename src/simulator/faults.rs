@@ -256,7 +256,8 @@ impl World {
         self.machines[node].lose_power(&self.network, self.random.next_u64());
     }
 
-    /// A node gets new disks, or one new disk if it has several.
+    /// A node gets new, empty disks, or one new disk if it has several. Does nothing unless other
+    /// nodes have all of its records.
     fn wipe(&mut self) {
         let Some(node) = self.pick_running() else { return };
         if !self.is_fully_in_sync()
@@ -276,8 +277,11 @@ impl World {
             return self.machines[node].wipe(&self.network, &[disk]);
         }
 
+        // Only this node can have had a damaged segment, and that goes away with its disks.
         self.node_with_damage = None;
         self.event_log.note(format!("node {id} gets new disks"));
+        // In a run whose voters get replaced, the disk of the metadata log is lost as well. The
+        // checker then forgets the node's last epoch, because the node may start from scratch.
         let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
         self.machines[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
         self.metadata.forget(id);

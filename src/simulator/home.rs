@@ -116,12 +116,14 @@ impl Site {
             subnet,
             voters,
             initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
-            // Without eligible leader replicas and without syncs, a node that has lost records could be elected
-            // cleanly.
+            // Without syncs a node may lose records, and without eligible leader replicas it could
+            // then be elected cleanly. So those are off only in some runs that sync each batch.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
-            // No node, every node, or a random set of nodes has its leaders stream records to it.
+            // A bit mask of the nodes to which leaders stream records without waiting for each
+            // fetch: no node, every node, or a random set.
             streaming: [0, usize::MAX, random.below(256)][random.below(3)],
+            // The ways in which real file systems and kernels differ.
             quirks: Quirks {
                 has_links: random.below(4) > 0,
                 reads_short: random.below(3) == 0,
@@ -483,8 +485,10 @@ fn config(id: NodeId, site: &Site) -> Config {
     let controllers = controller_list(site, is_dynamic);
     let quorum_key =
         if is_dynamic { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
+    // Sync after each batch, or never.
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
-    // Followers always have records streamed to them with 0, and never with -1.
+    // Leaders may stream records to a follower without waiting for each fetch. `streaming` has a
+    // bit for each node. With 0 the setting always streams, and with -1 never.
     let is_streaming = site.streaming & (1 << (id % 8)) != 0;
     let stream_min_ms = if is_streaming { "0" } else { "-1" };
     let auto_join = if is_dynamic && is_controller { "true" } else { "false" };

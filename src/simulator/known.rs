@@ -84,6 +84,8 @@ impl KnownRecords {
     /// missing, and that the records of each producer are in order.
     pub(super) fn compare(&self, tp: &TopicPartition, found: &BTreeMap<Offset, String>) {
         let Some(records) = self.partitions.get(tp) else { return };
+        // Records may be missing below `deleted`, where a client has asked for their deletion, and
+        // in `excused`, whose object the simulated object store has lost.
         let lost = records
             .by_offset
             .range(records.deleted..)
@@ -92,7 +94,8 @@ impl KnownRecords {
             self.event_log.report_violation(format!("{tp}@{offset}: {value} is lost"));
         }
 
-        // A producer numbers its records, and sends one batch after the other.
+        // Each value is `PRODUCER/NUMBER`. A producer sends one batch after the other, so its
+        // numbers must rise with the offsets.
         let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
         for (offset, value) in found {
             let (name, number) = value.split_once('/').unwrap_or_default();

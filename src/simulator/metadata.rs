@@ -73,8 +73,10 @@ impl Metadata {
             // Check each image of a node only once.
             if offset > previous {
                 self.check_partitions(machine.id, &node.image());
+                // All nodes must have the same metadata at one offset.
                 self.compare(machine.id, node.image());
             }
+            // Log the changes of partitions, for the report of a failed run.
             if offset > self.newest {
                 self.newest = offset;
                 self.note_changes(&node.image());

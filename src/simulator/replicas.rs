@@ -125,6 +125,7 @@ impl Replicas {
             }
         }
 
+        // By the newest metadata, each in-sync replica must have all committed records.
         let images =
             machines.iter().filter_map(|machine| machine.node.as_ref()).map(|node| node.image());
         if let Some(image) = images.max_by_key(|image| image.provenance.offset) {
@@ -143,6 +144,7 @@ impl Replicas {
         high_watermark: Offset,
         is_compacted: bool,
     ) {
+        // Skip a topic whose committed records the scenario may truncate on purpose.
         if self.ignored == Some(id.topic_id) {
             return;
         }
@@ -223,7 +225,8 @@ impl Replicas {
         }
         self.newest = image.provenance.offset;
 
-        // A failing disk may lose records, and the controller learns of it a little later.
+        // A failing disk may lose records, and the controller learns of it only a little later. So
+        // a node with such a disk is checked only after all faults have ended.
         for machine in machines.iter().filter(|machine| self.is_over || !machine.has_bad_disk) {
             let Some(node) = &machine.node else { continue };
             // Skips a restarted broker until the controller knows it: only its earlier incarnation was in sync.

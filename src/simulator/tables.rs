@@ -50,8 +50,8 @@ impl World {
                 Err(why) => last_error = why,
             }
 
-            // A cluster that ran from old disks may have committed to the table, which stops its
-            // writer.
+            // A cluster that ran from old disks may have committed to the table. That stops the
+            // table's present writer, until the operator registers the latest metadata file.
             if self.event_log.counts().get(Event::OldCluster) > 0 {
                 self.take_tables_back(client).await;
             }

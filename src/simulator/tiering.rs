@@ -141,6 +141,7 @@ impl Bucket {
                     .into_iter()
                     .filter(|batch| !uploaded.contains(batch))
                     .find(|(offset, _)| !known.is_excused(name, *offset));
+                // A committed batch that has left the disk must be in a complete remote segment.
                 if let Some((offset, _)) = lost {
                     let id = machine.id;
                     self.event_log.report_violation(format!(

@@ -118,8 +118,8 @@ impl World {
                 continue;
             }
             let Some(replica) = node.replicas().find(tp) else { continue };
-            // The healer, which reassigns replicas automatically, may just have moved this one
-            // away.
+            // Skip a replica that cannot be opened: the healer, which reassigns replicas
+            // automatically, may just have moved it away.
             let Ok(view) = replica.view().await else { continue };
 
             let id = machine.id;

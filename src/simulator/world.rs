@@ -238,7 +238,9 @@ impl World {
         }
         self.replicas.check(&self.machines);
         self.metadata.check(&self.machines);
+        // The brokers' own comparison of replicas must raise no alarm.
         self.check_alarms();
+        // Only a former leader may deliver a record again that the share group has accepted.
         self.shared.deliveries.borrow_mut().check(|tp| self.metadata.leader(tp));
         if self.site.features.tiering {
             let is_final = false;

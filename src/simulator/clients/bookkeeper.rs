@@ -45,6 +45,7 @@ async fn run_transaction(
 ) -> Result<Producer, ClientError> {
     let mut entries = Vec::new();
     for _ in 0..=client.random.below(2) {
+        // Each transaction has a new producer epoch, so its sequence numbers begin at 0.
         let sequence = entries.len() as i32;
         entries.extend(write(client, producer, sequence, next_value).await?);
         client.pause_up_to(OPEN_MS).await;
@@ -83,7 +84,7 @@ async fn write(
     // With the feature `tombstones` there are four times as many keys and tombstones.
     let factor = if client.shared.site.features.tombstones { 4 } else { 1 };
     for _ in 0..=client.random.below(3) {
-        // Two draws, so that high keys are rare.
+        // The first draw limits the second, so that high keys are rare.
         let keys = 1 + client.random.below(factor * KEYS);
         let key = client.random.below(keys) as u8;
         *next_value += 1;

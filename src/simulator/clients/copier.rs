@@ -45,7 +45,8 @@ pub(super) async fn run(mut client: Client) {
                     producer = successor;
                     client.succeeded();
                 }
-                // A new leader may not know yet that its last records are committed, and returns none.
+                // An empty fetch alone does not prove the end: a new leader may not know yet that
+                // its last records are committed. So the position must also be past all known ones.
                 Ok(None)
                     if is_input_final && position >= client.shared.known.borrow().end(&input) =>
                 {
@@ -94,6 +95,7 @@ async fn copy(
 
     let values = input_records.iter().map(|(_, value)| value);
     let (id, epoch) = producer;
+    // Each transaction has a new producer epoch, so its sequence numbers begin at 0.
     let sequence = 0;
     let is_transactional = true;
     let batch =
@@ -149,6 +151,7 @@ async fn commit_offset(
     };
 
     retry(client, async |client| {
+        // From this version on, the request itself adds the group to the transaction (KIP-890).
         let version = 5;
         let answer = ask(client, CoordinatorKind::Group, &request, version).await?;
         ClientError::check(answer.topics[0].partitions[0].error_code, None)

@@ -308,6 +308,7 @@ impl Client {
     ) -> Result<PartitionData, ClientError> {
         let mut request = fetch(&tp.topic, tp.partition, offset);
         request.max_wait_ms = wait_ms;
+        // 1 if the fetch may wait, and otherwise 0.
         request.min_bytes = wait_ms.min(1);
         request.isolation_level = i8::from(committed);
         let mut answer = self.ask_leader(tp, &request, FETCH).await?;
@@ -317,6 +318,7 @@ impl Client {
             return Err(ClientError::Protocol("the partition is missing".to_owned()));
         };
         if partition.error_code != 0 {
+            // On a single node, an error that is not retriable is a violation.
             self.expect_retriable(tp, partition.error_code);
             self.cluster.forget_leader(tp);
         }
@@ -366,6 +368,7 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     let mut ordinary = vec![
         task::spawn(producer::run(client("producer-1"), apples)),
         task::spawn(producer::run(client("producer-2"), fruit)),
+        // The feeder fills `INPUT`, which the copier copies to `OUTPUT` in transactions.
         task::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
         task::spawn(reader::run(client("reader-1"), first_of("apples"), read_uncommitted)),
         task::spawn(reader::run(client("reader-2"), first_of(PEARS), read_uncommitted)),
@@ -398,6 +401,7 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
         )));
     }
 
+    // The workers are the members of the share group.
     let mut workers = Vec::new();
     if features.share_group {
         for name in ["worker-1", "worker-2"] {

@@ -60,8 +60,8 @@ async fn deliver(
     receipts: &RefCell<Receipts>,
 ) -> Result<(), ErrorCode> {
     loop {
-        // Note how many disasters had destroyed records when the batches were sent. Only a later
-        // disaster can excuse their loss.
+        // `losses` counts the disasters that have destroyed records so far. It is read just before
+        // the batches are sent, because only a later disaster can excuse their loss.
         let mut losses = 0;
         let answers = send(client, tp, &batches, || losses = receipts.borrow().losses()).await;
         // Count the risky case: a producer's very first batch is refused while later ones are in
@@ -83,6 +83,7 @@ async fn deliver(
             _ if batches.is_empty() => return Ok(()),
             _ => client.cluster.forget_leader(tp),
         }
+        // Wait longer if the leader has not answered at all.
         client.pause_up_to(if answers.is_empty() { PAUSE_MS / 2 } else { GAP_MS / 3 }).await;
     }
 }

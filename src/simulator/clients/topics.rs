@@ -108,14 +108,16 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
             ("segment.ms", *client.random.choose(&["1500", "4000", "12000"])),
             ("delete.retention.ms", *client.random.choose(&["3000", "3000", "86400000"])),
         ],
+        // This topic has a single replica, so each batch is synced.
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
         _ => &[],
     };
     let mut settings = fixed.to_vec();
 
     if client.shared.site.features.tables {
-        // An Iceberg table has either the last value of each key, or all records as bytes. Some
-        // runs give the compacted topic the latter; the drawn `segment.ms` serves as the coin.
+        // An Iceberg table has either the last value of each key, or all records as bytes. The
+        // compacted topic gets the former, except in the runs that have drawn its longest
+        // `segment.ms`: that draw doubles as the random choice. All other topics get the latter.
         let keeps_last_values = topic == LEDGER && !settings.contains(&("segment.ms", "12000"));
         settings.push(("iceberg.mode", if keeps_last_values { "last" } else { "bytes" }));
     }

@@ -130,6 +130,7 @@ impl Worker {
     async fn work(&mut self, tp: &TopicPartition) -> Result<(), ClientError> {
         let node = self.client.cluster.find_leader(tp).await?;
         let connection = self.client.cluster.node(node).await?;
+        // Note when this fetch is sent, so that the checker can order it against acknowledgements.
         let fetch = self.client.shared.deliveries.borrow_mut().begin(tp, node);
         let Some(partition) = self.fetch(&connection, &fetch).await? else { return Ok(()) };
         let batches = self.process(&fetch, &partition);
@@ -176,8 +177,8 @@ impl Worker {
         connection: &Connection,
         fetch: &Fetch,
     ) -> Result<Option<PartitionData>, ClientError> {
-        // The session is put back only after a good response; otherwise the next fetch opens a new
-        // one.
+        // `sessions` has the next epoch of the share session with each node. The entry is put back
+        // only after a good response; otherwise the next fetch has epoch 0, and opens a new session.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
         // An existing session must forget the partitions of earlier fetches. Each topic has only
         // one.
@@ -256,6 +257,7 @@ impl Worker {
                 shared.deliveries.borrow_mut().deliver(fetch, offset, range.delivery_count);
 
                 acknowledge_types.push(match random.below(40) {
+                    // A poison record is always released, so that it reaches the delivery limit.
                     _ if offset % POISON == 0 => RELEASE,
                     0 | 1 => RELEASE,
                     2 => REJECT,
@@ -279,8 +281,8 @@ impl Worker {
         fetch: &Fetch,
         batches: &[AcknowledgementBatch],
     ) -> Result<(), ClientError> {
-        // The session is put back only after a good response; otherwise the next fetch opens a new
-        // one.
+        // `sessions` has the next epoch of the share session with each node. The entry is put back
+        // only after a good response; otherwise the next fetch opens a new session.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
         let partition = AcknowledgePartition {
             acknowledgement_batches: batches.to_vec(),

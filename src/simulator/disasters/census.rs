@@ -37,8 +37,13 @@ impl Census {
         census
     }
 
-    /// Sorts the records in the topic's segments on one disk into the sets of this census. Logs
-    /// that await deletion do not count.
+    /// Sorts the records in the topic's segments on one disk into the sets of this census:
+    ///
+    /// - `in_logs`: those of a partition's log, from offset 0 up to the first gap.
+    /// - `behind_damage`: those of such a log after a gap.
+    /// - `aside`: those in a folder that no node serves.
+    ///
+    /// Logs that await deletion do not count.
     fn add_disk(&mut self, files: &dyn Files, disk: &str) {
         let mut last_folder = PathBuf::new();
         let mut next_offset = 0;

@@ -95,6 +95,7 @@ impl Disaster {
     /// start and elect a leader. In the end the operator recovers the metadata from the other
     /// nodes.
     pub(super) async fn erase_controllers(&mut self) -> Option<()> {
+        // A restart of a broker gives the logs several leader epochs.
         let restarts = self.world.random.below(2);
         self.restart_brokers(restarts).await?;
         self.world.pause_up_to(3_000).await;
@@ -102,6 +103,7 @@ impl Disaster {
         let victims = self.pick_victims();
         // A victim that is a broker too mostly loses the disks with its partitions as well.
         let disks = if self.one_in(3) { &[] } else { self.world.site.disks() };
+        // Suspend the checks that assume one history of the metadata, and cut the clients off.
         self.leave_history();
         for node in &victims {
             let machine = &mut self.world.machines[*node];
@@ -134,6 +136,7 @@ impl Disaster {
         // with them, some node must keep the true metadata.
         let is_all_old = !self.has_applications && self.one_in(3);
         let victims = if is_all_old { self.others(&[]) } else { self.pick_victims() };
+        // Suspend the checks that assume one history of the metadata, and cut the clients off.
         self.leave_history();
         for node in &victims {
             self.note(format!("node {} gets its old metadata", self.world.machines[*node].id));
@@ -270,7 +273,8 @@ impl Disaster {
             )?;
         }
 
-        // Without the recovered controller, the other voters of a dynamic quorum would go on as the old one.
+        // Start the recovered controller first: without it, the other voters of a dynamic quorum
+        // would go on as the old quorum. Then start all other nodes, and resume the checks.
         self.world.start(controllers[0]);
         self.resume_history().await?;
         // A recovery pauses all deletions, until the operator has checked its result.
@@ -355,6 +359,7 @@ impl Disaster {
         self.restart_brokers(restarts).await?;
         self.end_all().await;
 
+        // Suspend the checks that assume one history of the metadata, and cut the clients off.
         self.leave_history();
         let copies = self.copy_disks();
         self.note("all nodes get empty volumes for the metadata");
@@ -363,7 +368,8 @@ impl Disaster {
         }
 
         self.start_all(1).await;
-        // Sometimes the mistake is noticed before all brokers have acted on it.
+        // Mostly wait until each broker has set all its logs aside; there is one partition for each
+        // writer. Sometimes the mistake is noticed after the first stray.
         let awaited = if self.one_in(4) { 1 } else { BROKERS * WRITERS.len() };
         self.wait(3 * EXPOSURE, |world| count_all_strays(world) >= awaited).await;
         self.world.event_log.count(Event::Stray, count_all_strays(&self.world));

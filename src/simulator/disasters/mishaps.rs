@@ -33,6 +33,8 @@ impl Disaster {
             "the clock of node {} is set by {by_ms} ms",
             self.world.machines[node].id
         ));
+        // `set_by` moves the clock by this amount. Each wait for `EXPIRY_CHECKS` below is long
+        // enough for all periodic checks of expiry to run.
         self.world.machines[node].clock.set_by(by_ms);
         if self.one_in(4) {
             self.note("that node is cut off");

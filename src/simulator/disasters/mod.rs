@@ -126,8 +126,8 @@ impl Disaster {
         let has_applications = chance(25) && !matches!(kind, Kind::ForcedElection | Kind::Refusals);
         let features = Features {
             disaster: true,
-            // Consumer groups do not go with false metadata: nothing may be written then, but a
-            // coordinator writes when a member's session ends.
+            // Consumer groups run only in disasters without false metadata. While that is in use,
+            // nothing may be written, but a coordinator writes when a member's session ends.
             groups: has_groups
                 && has_applications
                 && matches!(kind, Kind::Blackout | Kind::WrongClock),

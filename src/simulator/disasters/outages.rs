@@ -109,12 +109,14 @@ impl Disaster {
         self.world.kill_node(better);
         self.world.pause_up_to(7_000).await;
         self.world.kill_node(last);
+        // Let the writers read the last responses of the dead brokers.
         self.world.run_for(LAST_RESPONSES).await;
 
         // If the brokers are controllers too, two must return to form a quorum. Otherwise one may
         // do.
         let is_alone = self.world.site.features.separate_controllers > 0 && self.one_in(3);
         let present = if is_alone { vec![stale] } else { vec![stale, better] };
+        // Read from the disks which records any broker has, and which the returning brokers have.
         let everywhere = Census::read(&self.world.machines).in_logs;
         let reachable =
             Census::read(present.iter().map(|node| &self.world.machines[*node])).in_logs;

@@ -123,6 +123,7 @@ impl Receipts {
             match outcome {
                 Ok(event) => self.event_log.count(event, 1),
                 Err(fate) => {
+                    // A batch that was confirmed only by the success of a later one has no offset.
                     let how =
                         offset.map_or("with a later batch".to_owned(), |at| format!("at {at}"));
                     self.event_log

@@ -36,6 +36,7 @@ impl Disaster {
 
         let aside = Census::read(&world.machines).aside;
         for tp in partitions() {
+            // Each in-sync replica must have the whole log, and not only the leader that is read.
             world.check_copies(&tp).await;
             let served = world.read(&mut client, &tp).await?;
             // A record counts as reported only on a broker that names its partition in a problem.
@@ -46,6 +47,7 @@ impl Disaster {
             });
             let reported: Values = Census::read(reporters).aside;
             self.receipts.borrow().compare(&tp, &served, &aside, &reported);
+            // Also compare the served records with all that clients have seen.
             world.compare(&tp, &served);
         }
 

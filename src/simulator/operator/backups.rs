@@ -143,7 +143,8 @@ impl Saved {
                 ));
             }
 
-            // Checks from offset 0: records before the backup's start must have been deleted by request.
+            // Check from offset 0, and not from the start that the backup claims: it may lack
+            // earlier records only if a client has asked for their deletion.
             let offsets = 0..claimed.end;
             // The compacted topic has a checker of its own, because it may lack replaced records.
             if tp.topic == LEDGER {
@@ -252,6 +253,7 @@ impl World {
             return;
         }
 
+        // Wait, so that the last backup has another timestamp than the one before.
         self.run_for(LAST_BACKUP_DELAY).await;
         let last = timeout(END_MAX, self.operator.backups.take(&self.shared)).await;
         let last = match last.unwrap_or_else(|_| Err("it does not finish".to_owned())) {

@@ -148,12 +148,14 @@ impl World {
         let Some(copies) = &self.operator.copies else { return };
         let Some(old) = copies.disks.get(&id) else { return };
         let is_copy_damaged = copies.node_with_damage == Some(id);
-        // A controller keeps its current metadata log, or it would forget its votes.
+        // The log directories come from the old copy, and all other files from `base`. A controller
+        // keeps its current metadata log, or it would forget its votes.
         let base =
             if self.machines[node].is_controller() { self.machines[node].files() } else { old };
         let files = with_directories(base, old, self.site.disks());
 
         self.mark_losing_records(node);
+        // A damaged segment of the present disks is gone, and one of the old copy is back.
         self.node_with_damage = is_copy_damaged.then_some(node);
         self.event_log.note(format!("node {id} gets old copies of its disks"));
         self.event_log.count(Event::OldDisk, 1);

@@ -88,6 +88,7 @@ impl World {
             .flatten()
             .filter_map(|batch| {
                 let reference = Reference::parse(&batch).ok()??;
+                // The batch must fill its object, or the loss would hit other batches too.
                 if reference.size != reference.object_size {
                     return None;
                 }
@@ -111,6 +112,7 @@ impl World {
             .filter(|(_, offsets)| offsets.end > deleted)
             .collect();
 
+        // The lowest offset that any replica still has on its disk.
         let local_start = self
             .machines
             .iter()
@@ -123,9 +125,9 @@ impl World {
         }
 
         let (stem, offsets) = self.random.choose(&segments).clone();
-        // A segment that reaches up to a local log may lose only its records. As in Kafka, a new
-        // replica starts from the producer state in that segment's indexes, which exists nowhere
-        // else.
+        // If the segment reaches up to a local log, only its file of records may be lost. As in
+        // Kafka, a new replica starts from the producer state in that segment's indexes, and that
+        // state exists nowhere else.
         let endings = [".log", ".indexes", ".rsm-manifest"];
         let ending =
             if offsets.end >= local_start { ".log" } else { *self.random.choose(&endings) };

@@ -152,12 +152,14 @@ impl World {
         let id = self.machines[node].id;
         self.event_log.note(format!("node {id} is gone for good"));
         self.event_log.count(Event::BrokerLoss, 1);
-        // No other node may die until the healer has replaced the lost replicas.
+        // No other node may die until the healer has replaced the lost replicas. `GONE` is a
+        // placeholder that matches no remaining node.
         self.mark_losing_records(GONE);
         self.node_with_damage = None;
         let seed = 0;
         self.machines.remove(node).lose_power(&self.network, seed);
 
+        // Wait until the controller has fenced the broker, and the healer counts it as gone.
         self.wait_for_move(FENCED + HEALER_GONE + Duration::from_secs(2)).await;
         if count_in_rack(self.machines.iter().map(|machine| machine.id), rack_of(id)) < PER_RACK {
             self.join_rack(rack_of(id));

@@ -168,7 +168,8 @@ impl Regions {
     /// Checks that the mirror is an exact copy: compares the batches below the offset `end` that
     /// both clusters were seen to commit in `partition`.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
-        // Skips the pre-written old records: retention may have deleted them before they were ever checked.
+        // Skip the old records that were written before the mirror started: retention may have
+        // deleted them before they were ever checked.
         let start = self.history_ends[partition as usize].min(end);
         let [mut in_source, mut in_mirror] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
@@ -176,8 +177,8 @@ impl Regions {
         });
 
         // A *hub* is a destination that tiers the topic. It may upload and delete a batch between
-        // two checks of its disks, so that the batch is never seen. In the end a consumer reads
-        // them all.
+        // two checks of its disks, so that the batch is never seen there. Such batches are left out
+        // here; a consumer reads them all at the end of the run.
         if self.story.is_hub {
             in_source.retain(|(offset, _)| has_batch_at(&in_mirror, *offset));
         }

@@ -69,7 +69,7 @@ impl Regions {
         self.keeps_history = [false, west_keeps];
         let order = match expiry {
             Expiry::Time => {
-                // The records are 20 days old, and the source keeps 30.
+                // The records are 20 days old, and the source keeps 30, so 15 more days suffice.
                 self.set_clocks(15 * DAY_MS);
                 None
             }

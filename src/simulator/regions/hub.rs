@@ -26,6 +26,9 @@ impl Regions {
     /// Carries out the whole run of a hub: mirrors amid faults, lets the source delete and recreate
     /// its topic, restarts the mirror with truncation, and checks that the hub still serves the old
     /// records. Returns `None` after a violated invariant.
+    ///
+    /// `reach` repeats an operator's order, amid at most the given number of faults, until its
+    /// condition holds. Its text names that goal for the report of a timeout.
     pub(crate) async fn run_as_hub(mut self) -> Option<()> {
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
         self.reach("a topic and links", Some(Order::SetUp), NO_FAULTS, Self::is_set_up).await?;
@@ -41,8 +44,8 @@ impl Regions {
         self.end_writers().await?;
         self.wait_until("the same ends on all replicas", Self::is_fully_caught_up).await?;
 
-        // The source creates its topic anew. From here on the clusters differ, and the mirror may
-        // fail.
+        // The source creates its topic anew. From here on the clusters differ, so their logs are no
+        // longer compared, and the mirror may fail.
         self.may_fail = true;
         self.common_ends.clear();
         let has_topic = |regions: &Self| regions.topic_id(&regions.source).is_some();

@@ -41,8 +41,8 @@ impl Regions {
             Cause::Snapshot | Cause::Copy => self.restore_old_disks(loss).await?,
         };
 
-        // From now on the book expects only the remaining batches. `mirrored` has those from
-        // before.
+        // From now on the book expects only the remaining batches, but the lost ones must stay
+        // readable somewhere. `mirrored` has the batches that it expected before.
         let starts = self.required_starts(&self.destination);
         let mirrored = self.book.borrow_mut().replace(remaining, &starts);
         // New records can cover the loss, so that the source's end offsets do not give it away.
@@ -55,7 +55,8 @@ impl Regions {
             self.release_mirror().await?;
         } else {
             self.await_failure(&mirror_ends).await?;
-            // The failed mirror is checked against the batches from before the loss.
+            // The failed mirror must still have the batches from before the loss. So put those into
+            // the book for this check, and then swap back.
             let restored = self.book.borrow_mut().swap(mirrored);
             self.check_kept(&mirror_ends)?;
             let mirrored = self.book.borrow_mut().swap(restored);
@@ -108,7 +109,8 @@ impl Regions {
             machine.put_back(&source.network, copy);
         }
 
-        // The source's invariants are checked afresh from the restored state on.
+        // The source has gone back in time, so reset the checkers of its invariants, and forget the
+        // newest metadata that it has shown.
         source.replicas = Replicas::new(source.event_log.clone());
         source.metadata = Metadata::new(source.event_log.clone());
         source.node_with_loss = None;

@@ -29,8 +29,8 @@ impl Regions {
         self.end_writers().await?;
         self.wait_until("a mirror that has caught up", Self::is_fully_caught_up).await?;
 
-        // The mirror copies a record with a key of its own, and the start of a transaction. Both
-        // are in partition 0. The `Teller` is a transactional producer.
+        // The mirror copies a record with a key of its own, which is deleted below, and the start
+        // of a transaction. Both are in partition 0. The `Teller` is a transactional producer.
         let (offset, doomed) =
             self.append(0, |book| book.draft_with_unique_key(NO_PRODUCER_ID)).await?;
         let mut teller = Teller::new(self.random.next_u64(), &self.source.shared, &self.book);
@@ -47,6 +47,7 @@ impl Regions {
         teller.end(commits).await;
         let (tombstone, _) = self.append(0, |book| book.draft_tombstone(&doomed[0])).await?;
 
+        // Whether the source has compacted away all from the abort marker to the tombstone.
         let are_gone = |regions: &Self| !regions.has_batch_within(copied[0], tombstone);
         for _ in 0..COMPACTIONS_MAX {
             if are_gone(self) {

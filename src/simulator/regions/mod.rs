@@ -140,6 +140,7 @@ impl Regions {
             World::in_network(site, network.clone(), world_random, event_log.with_prefix(prefix))
         });
 
+        // The faults are spread over *stretches*, the periods of the run in which they strike.
         let stretches = if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY };
         Self {
             book: Rc::new(RefCell::new(Book::new(event_log.clone(), story.is_compacted))),
@@ -191,6 +192,8 @@ impl Regions {
         for _ in 0..swaps {
             self.swap_roles().await?;
             self.start_writers().await?;
+            // With old records, compaction or diverged logs, the operator follows the manual, and
+            // allows truncation only if the preview shows a need. Other runs always allow it.
             if self.story.history.is_some() || self.story.is_compacted || self.has_diverged {
                 self.fail_back_with_preview().await?;
             } else {
@@ -311,6 +314,7 @@ impl Regions {
 
         let stops = self.stops()?;
         self.destination.event_log.note(format!("the mirror has stopped: {stops:?}"));
+        // Resume the comparison: the clusters must agree below the offsets of the stop.
         if !self.has_diverged {
             self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
         }

@@ -80,6 +80,8 @@ impl Regions {
                 let start = Start { truncate: true, replication_factor: Some(3) };
                 mirrors::start(&mut at_destination.cluster, LINK, topic, start).await
             }
+            // The preview counts the records that the start would truncate. The operator allows
+            // truncation only if there are any.
             Order::StartAfterPreview => {
                 let lost = mirrors::preview(&mut at_destination.cluster, LINK, topic).await?;
                 let truncate = lost.into_values().any(|loss| loss.total() > 0);

@@ -101,7 +101,8 @@ impl Regions {
         })
         .await?;
 
-        // Does the former source still have records that the present one has deleted?
+        // The roles are already swapped, so `destination` is the former source. Note whether it
+        // still has records that the present source has deleted.
         let log_start = |world, partition| {
             views(world, partition).iter().map(|(_, view)| view.log_start_offset()).max()
         };
@@ -110,6 +111,7 @@ impl Regions {
         });
         self.event_log.count_if(Event::FailbackWithHistory, has_older_records);
 
+        // The start may truncate the destination, so suspend the checks of its records.
         self.announce_start();
         self.may_fail = true;
         self.has_truncated.set(false);
@@ -120,6 +122,7 @@ impl Regions {
             |regions| regions.phase() == Some(Phase::Mirroring),
         )
         .await?;
+        // The former source may now get the new one's retention, and so need not keep old records.
         self.inherit_retention(has_older_records);
         self.append_to_all().await?;
         self.catch_up().await

@@ -86,6 +86,7 @@ impl Regions {
                 calm_since = Instant::now();
             } else if calm_since.elapsed() < GOAL_MAX {
                 self.heal();
+                // A log that nobody has used since a restart is closed, and could not be checked.
                 self.open_logs().await;
                 self.run_for(CHECK_INTERVAL).await?;
             } else {

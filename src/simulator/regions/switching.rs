@@ -47,6 +47,7 @@ impl Regions {
         // state.
         let clients = self.source.shared.clone();
         for serial in 1..=2 {
+            // Begin the switch amid faults. Then end the faults, and finish it or take it back.
             let commands = self.disturb(serial).await?;
             self.conclude(serial).await?;
             for command in &commands {

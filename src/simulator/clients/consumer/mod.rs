@@ -146,6 +146,7 @@ impl Member {
 
         self.sleep_at_least(SESSION_MS + PAUSE_MS).await;
         if event != Event::MemberCrash {
+            // Only positions that count as uncommitted are sent, so mark them all.
             for position in self.owned.values_mut().flatten() {
                 position.is_committed = false;
             }

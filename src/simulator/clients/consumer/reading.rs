@@ -65,7 +65,8 @@ impl Member {
         let Some(stored) = partitions.find(|partition| partition.error_code == 0) else {
             return Ok(None);
         };
-        // A fenced member marks its commits, so that a stored one is recognized here.
+        // A member that is known to be fenced puts `FENCED` into the metadata of its commits. The
+        // coordinator must refuse those, so it must never return one.
         if stored.metadata.as_deref() == Some(FENCED) {
             self.report_violation(&format!("has stored a fenced commit for {tp}"));
         }
@@ -79,7 +80,7 @@ impl Member {
 
     /// Fetches once, and consumes the records from `position` on. If the position is ahead of what
     /// the group has consumed, the fetch begins earlier, to find the records that were skipped.
-    /// `None` if the fetch fails.
+    /// `None` if the fetch fails, or the partition is not the one that the `undoer` now works on.
     async fn read(&mut self, position: &mut Position) -> Option<()> {
         let shared = self.client.shared.clone();
         let tp = position.tp.clone();
@@ -194,10 +195,10 @@ impl Member {
         topic.partitions[0].partition_index = tp.partition;
         // Mark a fenced member's commit, so that `committed` notices if it was stored after all.
         topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
-        // A commit with a position in a namesake must not count for the restored topic. The classic
-        // member rules that out by the topic id. In the consumer protocol the coordinator knows
-        // which of the two topics the member is assigned, so it must get this right even if the
-        // commit has only the name.
+        // A namesake has the name of the restored topic, but another id, and a commit for it must
+        // not count for the restored topic. A classic member rules that out by sending the topic id.
+        // In the consumer protocol the coordinator knows which of the two topics the member is
+        // assigned. To test that, the commit uses a version that has only the name.
         let version = match self.protocol {
             Protocol::Classic => OFFSETS_BY_ID,
             Protocol::Consumer => OFFSETS_BY_NAME,

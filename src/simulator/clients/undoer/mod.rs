@@ -77,6 +77,9 @@ async fn fill(client: &mut Client, name: &str, word: &str) -> Option<Records> {
 
 /// Fills the topic `name`, destroys something of it, undoes that, and checks the result. `None` if
 /// the round could not be completed, as when undo refuses or warns.
+///
+/// A round undoes one of three things: a shortened retention, the deletion of the topic, or the
+/// deletion of its first records.
 async fn run_round(client: &mut Client, name: &str) -> Option<()> {
     let tp = TopicPartition::new(name, 0);
     let mut records = fill(client, name, "first").await?;
@@ -147,6 +150,7 @@ async fn delete_topic(
     records: &Records,
 ) -> Option<()> {
     let tp = TopicPartition::new(name, 0);
+    // Commit an offset for the group, which must return with the topic.
     let position = [(tp.clone(), start + 1)].into();
     while offsets::commit(&mut client.cluster, GROUP, &Committer::default(), &position)
         .await
@@ -157,6 +161,7 @@ async fn delete_topic(
 
     let has_members = client.shared.site.features.groups && client.random.below(4) > 0;
     if has_members {
+        // Have the members read the topic, and tell them which records they must not skip.
         let undone = Undone { tp: tp.clone(), records: records.clone() };
         client.shared.groups.borrow_mut().undone = Some(undone);
         client.pause_up_to(4_000).await;
