@@ -96,6 +96,7 @@ fn kafka_gauge(kind: &str, name: &str, help: &'static str, value: f64) -> Family
 impl State {
     /// The gauges of Kafka's `LogCleaner` and `LogCleanerManager`.
     fn gauges(&self, now: Millis) -> Vec<Family> {
+        // `last` is the last compaction, and `recopied_bytes` the size of the segments it replaced.
         let recopied = match self.last.recopied_bytes {
             0 => 0.0,
             bytes => percent(self.last.written_bytes as f64 / bytes as f64),

@@ -281,9 +281,9 @@ impl Metrics {
         self.read(now, Exposition::like_reporter).await
     }
 
-    /// Reads all series, without their alias names, and returns what `finish` makes of them.
-    /// `finish` runs on a thread that may block. If that thread panics, the result is
-    /// `T::default()`.
+    /// Reads all series for a scrape, and returns what `finish` makes of them. The other names that
+    /// some dashboards have for them (`spellings`) are not added yet. `finish` runs on a thread that
+    /// may block. If that thread panics, the result is `T::default()`.
     pub async fn read<T: Default + Send + 'static>(
         self: &Arc<Self>,
         now: Millis,
@@ -292,8 +292,8 @@ impl Metrics {
         let collectors = self.collectors.read().clone();
         let askers = self.askers.read().clone();
 
-        // First await the data that only actors have. Each answer is a closure that makes series of
-        // it.
+        // The `collectors` read state directly. The `askers` must ask actors, so await them first.
+        // Each answer is a closure that turns the actor's data into series.
         let mut answers = Vec::with_capacity(askers.len());
         for ask in askers {
             answers.push(ask().await);
@@ -309,6 +309,7 @@ impl Metrics {
             for collect in &collectors {
                 page.extend(collect());
             }
+            // Drop each metric that has more series than `metrics.series.max`.
             if let Some(&max_series) = metrics.series_max.get() {
                 page.limit(max_series);
             }

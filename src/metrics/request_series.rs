@@ -101,6 +101,7 @@ impl RequestMetrics {
     /// All series of requests, by API: their counts, their errors, and the durations of each stage
     /// of a request, such as its time in the queue.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
+        // The APIs that have had requests, and `Fetch` as the sum of consumers' and followers'.
         let shown = self.shown();
         let mut families = vec![
             counters(
@@ -120,7 +121,8 @@ impl RequestMetrics {
             ),
         ];
 
-        // Each stage has a count and a sum since the start, and quantiles of the last minutes.
+        // Each stage has a count and a sum since the start, and quantiles of the last minutes. The
+        // loop collects the histograms in `durations`, from which the quantiles are computed below.
         let mut durations = Durations::new();
         for (name, stage, help) in STAGES {
             let mut numbers = Vec::new();

@@ -163,6 +163,7 @@ impl ShardMetrics {
                 self.queued.load(Ordering::Relaxed) as f64,
             ),
         ];
+        // Where each partition starts after the last deletion of its redundant records, if any.
         families.extend(self.last_pruned(name("last_pruned_offset")));
         families
     }

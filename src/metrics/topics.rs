@@ -200,6 +200,7 @@ impl TopicMetrics {
             "Records converted for consumers. There are none: records are sent as they are stored.",
             0.0,
         )];
+        // The counters of refused records: without a key, with a wrong CRC, or misnumbered.
         families.extend(self.faults());
         Page { families, tables: vec![table] }
     }
