@@ -87,9 +87,9 @@ impl Candidate {
 /// The *best copy* is the log with the highest last leader epoch, and then the highest end offset.
 /// Returns `None` while the election must wait.
 ///
-/// A replica *serves* (`may_lead`) if its broker and its disk work. Its `holding` is what its broker
-/// has reported about the log, or `None` before the report. The best copy among the replicas that
-/// serve wins in three cases:
+/// A replica *serves* (`may_lead`) if its broker and its disk work. Its `holding` is what its
+/// broker has reported about the log, or `None` before the report. The best copy among the replicas
+/// that serve wins in three cases:
 ///
 /// - It is the partition's only replica.
 /// - All replicas have reported, and none has a better log.

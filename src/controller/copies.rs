@@ -102,10 +102,11 @@ fn changes_for_setting(
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
             let Some(id) = id else { return Vec::new() };
-            // A client that does not know this setting drops it when it uses AlterConfigs. That must
-            // not turn encryption off. So besides the duplicate, a second entry holds the *former*
-            // master key, with which new replicas are still encrypted. That entry is removed when a
-            // key is set, says "no key" after a deletion by name, and otherwise takes the old value.
+            // A client that does not know this setting drops it when it uses AlterConfigs. That
+            // must not turn encryption off. So besides the duplicate, a second entry holds the
+            // *former* master key, with which new replicas are still encrypted. That entry is
+            // removed when a key is set, says "no key" after a deletion by name, and otherwise
+            // takes the old value.
             let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
             let former = match value {
                 Some(_) => None,

@@ -110,7 +110,8 @@ impl Machine {
         // A new directory does not trigger an election: the broker leads or follows as before. But
         // a partition may have had no leader because this directory was unknown. The closure tells
         // who may lead: the present leader, or a replica in an online directory, if its broker is
-        // active. For `broker` it judges by the new directory, which the metadata does not have yet.
+        // active. For `broker` it judges by the new directory, which the metadata does not have
+        // yet.
         let is_online =
             self.broker(broker).is_some_and(|registration| registration.has_online_dir(directory));
         let mut change = self.change(topic, id.partition, partition, move |node| {

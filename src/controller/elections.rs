@@ -264,8 +264,8 @@ impl<'a> Change<'a> {
     /// Returns the new leader, or `NO_LEADER`, and `true` if the election is unclean, which means
     /// that this leader may lack committed records.
     ///
-    /// A *clean* leader is an available replica that is in sync, or eligible (KIP-966) while none is
-    /// in sync. The choices are, in this order:
+    /// A *clean* leader is an available replica that is in sync, or eligible (KIP-966) while none
+    /// is in sync. The choices are, in this order:
     ///
     /// 1. In a preferred election, the first replica, if it is clean.
     /// 2. The present leader, or else any other replica, if it is clean.

@@ -519,7 +519,8 @@ impl Machine {
         if is_outdated || planned_for != Some(topic.id) {
             return Err(changed_meanwhile(name));
         }
-        // A mirrored topic must keep its records in its replicas, which rules out `diskless.enable`.
+        // A mirrored topic must keep its records in its replicas, which rules out
+        // `diskless.enable`.
         let excluded_key = EXCLUDED
             .into_iter()
             .find(|key| is_on(image.configs.value(ResourceType::TOPIC, name, key)));
@@ -659,7 +660,8 @@ impl Machine {
 
         if action == "confirm" {
             // The task that copies the source's settings has only its broker's metadata, which may
-            // be stale. So before it writes, it asks whether the mirror state that it sees is current.
+            // be stale. So before it writes, it asks whether the mirror state that it sees is
+            // current.
             let believed = entry_of(resource, "state").and_then(Mirror::decode);
             return if believed == Some(mirror) {
                 Ok(Vec::new())

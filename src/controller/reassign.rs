@@ -104,8 +104,8 @@ impl Machine {
         change.isr = without(&partition.isr, &partition.adding_replicas);
         change.replicas = without(&partition.replicas, &partition.adding_replicas);
         if change.isr.is_empty() {
-            // None of the remaining replicas is in sync, so the leader must be elected uncleanly. If
-            // the brokers can report the ends of their logs, the election takes the best log.
+            // None of the remaining replicas is in sync, so the leader must be elected uncleanly.
+            // If the brokers can report the ends of their logs, the election takes the best log.
             // Otherwise the first replica joins the set even if it lacks data: an empty set would
             // leave the partition without a leader for good.
             if !change.compares_logs() {

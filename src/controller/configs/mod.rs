@@ -160,8 +160,8 @@ fn decide_each<C>(
     }
     // Each resource is checked alone, on the state before the request. But topics inherit settings
     // from brokers, so two changes that each pass could together break a rule for topics
-    // (`topic.rule.*`). While there are such rules, `decide_resource` therefore refuses to change an
-    // inherited broker setting if the request also names a topic or another broker.
+    // (`topic.rule.*`). While there are such rules, `decide_resource` therefore refuses to change
+    // an inherited broker setting if the request also names a topic or another broker.
     let related_kinds = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
     let has_related =
         resources.iter().filter(|(kind, ..)| related_kinds.contains(kind)).count() > 1;

@@ -177,7 +177,8 @@ impl Machine {
         let image = self.image();
         let old = former.name.as_str();
         // The account is what the controller noted at the deletion: the topic's ACLs, and the disks
-        // with the groups' offsets. It is missing if it was too long; the present ACLs then stand in.
+        // with the groups' offsets. It is missing if it was too long; the present ACLs then stand
+        // in.
         let account = deletion.account.as_ref();
         let mut former_acls =
             account.map_or_else(|| topic_acls(image, old), |account| account.acls.clone());
