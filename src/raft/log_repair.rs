@@ -228,9 +228,10 @@ impl IntactBatches {
         let mut expected = Expected::at(covered);
         for (base, path) in segments {
             let mut previous_end = *base;
-            // The checksum does not cover a batch's base offset, so that may be damaged unnoticed. A
-            // damaged offset fits neither the previous batch nor the next. So a batch that does not
-            // continue the previous one is put aside, and counts only if the next batch continues it.
+            // The checksum does not cover a batch's base offset, so that may be damaged unnoticed.
+            // A damaged offset fits neither the previous batch nor the next. So a batch that does
+            // not continue the previous one is put aside, and counts only if the next batch
+            // continues it.
             let mut unconfirmed: Option<(BatchHeader, Vec<u8>)> = None;
             let visit = |batch: &Batch<'_>| {
                 let header = *batch.header();

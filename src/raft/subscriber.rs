@@ -107,9 +107,10 @@ impl Subscriber {
         }
     }
 
-    /// Delivers all outstanding events, as far as the subscriber's mailbox has room. Returns `Again`
-    /// if the mailbox was full. `self.leader` is the leader that the subscriber was last told of,
-    /// and `self.next` the next offset that it needs, or `None` if it needs an image first.
+    /// Delivers all outstanding events, as far as the subscriber's mailbox has room. Returns
+    /// `Again` if the mailbox was full. `self.leader` is the leader that the subscriber was last
+    /// told of, and `self.next` the next offset that it needs, or `None` if it needs an image
+    /// first.
     ///
     /// Errors: those of `source`.
     pub(super) fn deliver_events(
@@ -172,8 +173,8 @@ impl Subscriber {
             self.is_removal_delivered = false;
         }
 
-        // After `Leading`, the subscriber is the active controller. Pass on the quorum's requests to
-        // it: to write changed voters, or to resign because this node is no voter any more.
+        // After `Leading`, the subscriber is the active controller. Pass on the quorum's requests
+        // to it: to write changed voters, or to resign because this node is no voter any more.
         if is_leader && self.leader == Some(leader) {
             let (due_change, is_removed) = source.requested();
             return Ok(self.deliver_requests(due_change, is_removed));

@@ -91,7 +91,8 @@ impl QuorumActor {
 
         let machine = &core.machine;
         let durable = core.durable;
-        // A state is *binding* if other nodes will rely on it: a new vote, or this node's leadership.
+        // A state is *binding* if other nodes will rely on it: a new vote, or this node's
+        // leadership.
         let is_new_vote =
             state.voted.is_some() && (state.epoch, state.voted) != (durable.epoch, durable.voted);
         let is_binding = is_new_vote || state.leader_id == Some(machine.me().id);

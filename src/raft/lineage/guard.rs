@@ -313,9 +313,9 @@ impl QuorumActor {
                 !current.endpoints.contains(stored_endpoint)
                     && voters.is_outdated_by(&current, self.spec.is_host_guessed)
             }
-            // Any other node has moved only if all its configured controllers differ from those with
-            // which it last followed a leader. Unchanged settings prove nothing: they may name the
-            // voters by an alias, or name controllers that have all been replaced since.
+            // Any other node has moved only if all its configured controllers differ from those
+            // with which it last followed a leader. Unchanged settings prove nothing: they may name
+            // the voters by an alias, or name controllers that have all been replaced since.
             None => {
                 let earlier = &core.store.ledger().stored.servers;
                 !earlier.is_empty() && !earlier.iter().any(|server| configured.contains(server))
@@ -374,8 +374,8 @@ impl QuorumActor {
         }
 
         // A leader with an older epoch than this log may only be cut off from its quorum, and then
-        // resigns soon. So it is tolerated for a few fetch timeouts. If it is still the leader after
-        // that, the controllers have lost metadata.
+        // resigns soon. So it is tolerated for a few fetch timeouts. If it is still the leader
+        // after that, the controllers have lost metadata.
         let core = self.core.as_ref()?;
         let epoch = fetched.leader.epoch;
         let own_epoch = core.machine.shape().last_epoch();

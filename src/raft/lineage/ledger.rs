@@ -118,8 +118,9 @@ impl Ledger {
         let (promised, epoch, mark) = committed.unwrap_or_default();
         let mut ledger = Self { promised, ..Self::default() };
 
-        // Scan the log, to build its spans. `append` also lists in `changes` the batches that change
-        // metadata and wait for their commit. Those up to `promised` or the snapshot do not wait.
+        // Scan the log, to build its spans. `append` also lists in `changes` the batches that
+        // change metadata and wait for their commit. Those up to `promised` or the snapshot do not
+        // wait.
         scan(files, dir, |batch| {
             ledger.append(batch);
             if batch.header().next_offset() <= promised.max(latest.offset) {

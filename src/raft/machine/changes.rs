@@ -110,8 +110,9 @@ impl Machine {
             return Err(ErrorCode::InvalidRequest.into());
         }
 
-        // In a static quorum (`kraft.version` 0) the voters cannot change. The leader only remembers
-        // the details that they report, which it needs to move them into the log at an upgrade.
+        // In a static quorum (`kraft.version` 0) the voters cannot change. The leader only
+        // remembers the details that they report, which it needs to move them into the log at an
+        // upgrade.
         if level < DYNAMIC {
             return match change {
                 VoterChange::Update { voter, .. } => self.remember_fixed_voter(ticket, voter),

@@ -132,9 +132,9 @@ impl Machine {
         let is_later_epoch = epoch > self.epoch();
         if !are_both_voters && !may_be_new_voter {
             // The vote is refused. But a candidate that was removed while it was cut off may have a
-            // later epoch than the leader, so it could never follow that leader. This node therefore
-            // moves to the candidate's epoch, so that the next leader has a later one. A pre-vote
-            // does not raise the candidate's epoch, so this happens only once.
+            // later epoch than the leader, so it could never follow that leader. This node
+            // therefore moves to the candidate's epoch, so that the next leader has a later one. A
+            // pre-vote does not raise the candidate's epoch, so this happens only once.
             let is_dynamic_voter = self.history.kraft_version() > 0 && voters.contains(me);
             if pre_vote && is_later_epoch && is_dynamic_voter {
                 return (false, self.move_to(epoch, None, now));
@@ -460,8 +460,8 @@ impl Machine {
         let Role::Candidate(candidate) = &self.role else { return Vec::new() };
         let candidate = candidate.clone();
         let epoch = candidate.epoch;
-        // Reserve the offsets of the epoch's first records. They include the voters if these are not
-        // in the log yet, or if this node's endpoints have changed.
+        // Reserve the offsets of the epoch's first records. They include the voters if these are
+        // not in the log yet, or if this node's endpoints have changed.
         let (first, writes_voters) = self.begin_log(epoch);
 
         let others = self.other_voters();

@@ -122,8 +122,8 @@ impl Machine {
 
         // The leader has answered: restart the fetch timeout, and end any backoff.
         leader.is_live = true;
-        // `goal` is the first high watermark that this leader has sent. The node counts as caught up
-        // once it reaches that offset.
+        // `goal` is the first high watermark that this leader has sent. The node counts as caught
+        // up once it reaches that offset.
         leader.goal = leader.goal.or(fetched.high_watermark);
         leader.deadline = now + timeout_ms;
         self.retry_at = None;

@@ -92,8 +92,8 @@ impl Machine {
         let retry_at = self.retry_at;
         let was_fetching = !matches!(self.role, Role::Prospective(_) | Role::Candidate(_));
         let mut effects = self.enter_role(role);
-        // `enter_role` cancels a planned retry of the fetch, so restore it. A node that was standing
-        // for election was not fetching, and starts now.
+        // `enter_role` cancels a planned retry of the fetch, so restore it. A node that was
+        // standing for election was not fetching, and starts now.
         self.retry_at = retry_at;
         if !was_fetching {
             effects.extend(self.fetch_now());
@@ -121,8 +121,8 @@ impl Machine {
         let (_, Some(voters)) = self.history.at(committed) else { return };
         let me = self.settings.me;
 
-        // A node that lags may learn with one response that it was added and removed. So look at all
-        // voter sets since the offset of the last update, and not only at the latest.
+        // A node that lags may learn with one response that it was added and removed. So look at
+        // all voter sets since the offset of the last update, and not only at the latest.
         let since = self.seat_at.replace(committed).unwrap_or(committed);
         let was_voter = self.history.names(me, since..committed);
 

@@ -80,7 +80,8 @@ impl Machine {
         let old_state = self.election_state();
         let mut cleanup = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
-            // Refuse the proposals that wait for their commit, and any pending change of the voters.
+            // Refuse the proposals that wait for their commit, and any pending change of the
+            // voters.
             cleanup.extend(leader.waiting.drain(..).map(refuse));
             cleanup.extend(abandon(leader.change.take()));
             let kept = self.shape.synced.max(leader.epoch_start);

@@ -163,8 +163,8 @@ impl Checker {
     /// on disk.
     pub(super) fn commit(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId, end: Offset) {
         let node = &nodes[&id];
-        // `self.committed` has the records that any leader has committed so far. `known` is how many
-        // of the records before `end` are among them. `at` turns an offset into an index.
+        // `self.committed` has the records that any leader has committed so far. `known` is how
+        // many of the records before `end` are among them. `at` turns an offset into an index.
         let known = self.committed.len().min(at(end));
         // Only the last few records are compared, to keep the simulation fast.
         let recent = known.saturating_sub(20)..known;

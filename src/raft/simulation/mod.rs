@@ -458,8 +458,8 @@ impl World {
     }
 
     /// Delivers the response of node `from` to node `to`. The response to a fetch counts only if
-    /// its `id` is that of the fetch under way, `node.fetch`. That number then advances, so a late or
-    /// repeated response is dropped.
+    /// its `id` is that of the fetch under way, `node.fetch`. That number then advances, so a late
+    /// or repeated response is dropped.
     fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
         let node = self.nodes.get_mut(&to).expect("a node");
         let event = match reply {

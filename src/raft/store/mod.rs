@@ -139,8 +139,8 @@ impl Store {
             // The records that a snapshot covers were on the disk before it was written.
             recovery_point: latest.map_or(0, |id| id.offset),
             // `reopened` has the records after the recovery point written again. If a sync has
-            // failed, even in an earlier process, the page cache may show records that never reached
-            // the disk, and no later sync would write them.
+            // failed, even in an earlier process, the page cache may show records that never
+            // reached the disk, and no later sync would write them.
             reopened: true,
             cache,
             now,
