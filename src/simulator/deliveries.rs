@@ -104,8 +104,9 @@ impl Deliveries {
         record.deliveries = record.deliveries.max(deliveries);
 
         // A record must not be delivered by a fetch that was sent after its acceptance was
-        // confirmed. If another node has confirmed it, this one may be a former leader that does not
-        // know of its replacement, which is excusable. `check` decides about those suspects later.
+        // confirmed. If another node has confirmed it, this one may be a former leader that does
+        // not know of its replacement, which is excusable. `check` decides about those suspects
+        // later.
         match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
             Some((confirmer, _)) if confirmer == *node => self.report_redelivery(tp, offset, *node),
             Some(_) => self.suspects.push((tp.clone(), offset, *node)),

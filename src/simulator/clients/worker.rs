@@ -178,7 +178,8 @@ impl Worker {
         fetch: &Fetch,
     ) -> Result<Option<PartitionData>, ClientError> {
         // `sessions` has the next epoch of the share session with each node. The entry is put back
-        // only after a good response; otherwise the next fetch has epoch 0, and opens a new session.
+        // only after a good response; otherwise the next fetch has epoch 0, and opens a new
+        // session.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
         // An existing session must forget the partitions of earlier fetches. Each topic has only
         // one.

@@ -281,8 +281,9 @@ impl Book {
 
     /// Compares the expected batches of a partition with all records that a `read_committed` reader
     /// has `found` there, and describes the first difference. Only the records at the offsets
-    /// `required` must be present. No value may occur twice. A batch's `fate` says whether the reader
-    /// must get it (`Visible`), must not (`Hidden`), or whether a tombstone has deleted its key.
+    /// `required` must be present. No value may occur twice. A batch's `fate` says whether the
+    /// reader must get it (`Visible`), must not (`Hidden`), or whether a tombstone has deleted its
+    /// key.
     pub(super) fn difference(
         &self,
         partition: PartitionId,

@@ -81,8 +81,8 @@ impl Story {
     /// Draws a story: in a third of the cases with old records, in a sixth with a compacted topic,
     /// and independently of that, in a third with a source that loses records.
     pub(super) fn draw(random: &mut Random) -> Self {
-        // Both scenarios are drawn first, whether or not they are used. `History` and `Loss` explain
-        // the fields. An entry that is repeated in a list is more likely to be chosen.
+        // Both scenarios are drawn first, whether or not they are used. `History` and `Loss`
+        // explain the fields. An entry that is repeated in a list is more likely to be chosen.
         let history = History {
             month: *random.choose(&MONTHS),
             excludes: [random.below(2) == 0, random.below(2) == 0],

@@ -196,8 +196,8 @@ impl Member {
         // Mark a fenced member's commit, so that `committed` notices if it was stored after all.
         topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
         // A namesake has the name of the restored topic, but another id, and a commit for it must
-        // not count for the restored topic. A classic member rules that out by sending the topic id.
-        // In the consumer protocol the coordinator knows which of the two topics the member is
+        // not count for the restored topic. A classic member rules that out by sending the topic
+        // id. In the consumer protocol the coordinator knows which of the two topics the member is
         // assigned. To test that, the commit uses a version that has only the name.
         let version = match self.protocol {
             Protocol::Classic => OFFSETS_BY_ID,
