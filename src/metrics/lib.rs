@@ -282,8 +282,8 @@ impl Metrics {
     }
 
     /// Reads all series for a scrape, and returns what `finish` makes of them. The other names that
-    /// some dashboards have for them (`spellings`) are not added yet. `finish` runs on a thread that
-    /// may block. If that thread panics, the result is `T::default()`.
+    /// some dashboards have for them (`spellings`) are not added yet. `finish` runs on a thread
+    /// that may block. If that thread panics, the result is `T::default()`.
     pub async fn read<T: Default + Send + 'static>(
         self: &Arc<Self>,
         now: Millis,

@@ -141,8 +141,9 @@ fn metric(sample: Sample) -> Metric {
 }
 
 /// Appends one line to `text` for each value in a table's column, from the row `from` on. A column
-/// is one metric, and each row has the labels of one series. `text` is the piece being made. Returns
-/// the row to resume at if the piece fills up first, and `None` when the column is complete.
+/// is one metric, and each row has the labels of one series. `text` is the piece being made.
+/// Returns the row to resume at if the piece fills up first, and `None` when the column is
+/// complete.
 fn write_column(
     text: &mut String,
     table: &Table,

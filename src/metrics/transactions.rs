@@ -81,8 +81,8 @@ impl TransactionMetrics {
     }
 
     /// The series of verifications and of end markers, under Kafka's names where it has them. In a
-    /// verification, a partition's leader asks the coordinator to confirm that the partition belongs
-    /// to the producer's transaction.
+    /// verification, a partition's leader asks the coordinator to confirm that the partition
+    /// belongs to the producer's transaction.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         let counts = self.verifications.counts();
         let duration_help =
