@@ -219,10 +219,12 @@ impl ClassicGroup {
         let mut member = self.members.remove(old)?;
         let joining = member.joining.take();
         let syncing = member.syncing.take();
+        // `self.joining` counts the members that wait in JoinGroup.
         self.joining -= usize::from(joining.is_some());
 
         member.id = new.clone();
-        // The client learns its new member id from the response to its current JoinGroup.
+        // `is_new` marks a client that does not know its member id yet. This client learns the id
+        // from the response to the JoinGroup that is being handled.
         member.is_new = false;
         if let Some(instance) = &member.instance_id {
             self.instances.insert(instance.clone(), new.clone());

@@ -52,6 +52,7 @@ impl GroupMachine {
     /// protocol.
     fn check_commit(&self, request: &OffsetCommitRequest, version: i16) -> Result<(), ErrorCode> {
         let generation = request.generation_id_or_member_epoch;
+        // The group id is stored with each offset, so it must be short enough for a record.
         if !records::is_writable(&request.group_id) {
             return Err(ErrorCode::InvalidGroupId);
         }
@@ -167,6 +168,7 @@ impl GroupMachine {
             ..OffsetFetchResponseGroup::default()
         };
         let offsets = match self.check_fetch(request) {
+            // `Ok` says whether the group is of a kind that has offsets.
             Ok(true) => self.offsets.committed_by(&request.group_id),
             // A missing group or a share group has no offsets, which is not an error.
             Ok(false) => None,
@@ -176,7 +178,9 @@ impl GroupMachine {
             }
         };
 
-        // A cluster that mirrors this one asks to leave out the offsets that came from itself.
+        // An offset that was copied from a linked cluster is marked with that cluster as its
+        // origin. A cluster that mirrors this one names itself in a tagged field of the request,
+        // so that it does not get its own offsets back.
         let excluded_origin = origin_in(&request.unknown_tags);
         let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
@@ -187,7 +191,9 @@ impl GroupMachine {
             // A deliberate bug, which the simulator must find: every partition gets the offset of the first.
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
             let stored_partition = if is_mixed_up { 0 } else { partition };
-            // The offsets of a deleted topic stay in memory until their tombstones are written.
+            // A stored offset is treated as missing in three cases: it has the excluded origin;
+            // its topic was deleted (such offsets stay in memory until their tombstones are
+            // written); or it was committed for another topic id than the request names.
             let deleted = self.deleted_topics.get(topic);
             let committed = offsets
                 .and_then(|topics| topics.get(topic)?.get(&stored_partition))

@@ -103,6 +103,7 @@ impl GroupMachine {
     /// without committed or pending offsets.
     fn expire_offsets(&self, group_id: &str, group: &Group, step: &mut Step) -> bool {
         let mut has_no_offsets = !self.offsets.has_pending(group_id);
+        // Find from when the retention time counts, by the table in the module's documentation.
         let start = match group {
             Group::Classic(group) => retention_start(group),
             other => {
@@ -241,8 +242,10 @@ impl GroupMachine {
     }
 
     /// Writes tombstones for the offsets of deleted topics, as many as one batch holds, and sets a
-    /// timer for the rest. The offsets are first saved in an undo note.
+    /// timer that calls this function again for the rest. The offsets are first saved in an undo
+    /// note, and no tombstone is written before that note is on disk.
     pub(super) fn expire_deleted_topics(&mut self, step: &mut Step) {
+        // Save the offsets of each deleted topic only once, however often this function runs.
         let mut lost = Vec::new();
         for (topic, deleted) in
             self.deleted_topics.iter().filter(|(_, deleted)| !deleted.is_reported)
@@ -259,7 +262,8 @@ impl GroupMachine {
         self.unwritten_notes.push(note);
 
         // Wait until all undo notes are on disk. Otherwise a crash could lose both the offsets and
-        // the note from which they can be restored. The writer drops its reference when it is done.
+        // the note from which they can be restored. Each `note` is a weak reference, whose strong
+        // counterpart is dropped when the note has been written.
         self.unwritten_notes.retain(|note| note.strong_count() > 0);
         if !self.unwritten_notes.is_empty() {
             return step.set_timer(Timer::DeletedTopics, PAUSE_MS);

@@ -120,6 +120,7 @@ impl GroupMachine {
             self.create_group(&request.group_id, step);
         }
 
+        // The id is generated in advance, and is empty if the client already has one.
         let new_id = self.generate_member_id(&request, &context);
         let Some(group) = self.classic(&request.group_id) else { return };
         group.join(Joiner { ticket, request, context, new_id }, step);
@@ -142,11 +143,15 @@ impl GroupMachine {
                 _ => 0,
             })
             .sum();
-        // With compression, one batch can hold much more metadata than its own size.
+        // The limit is a fixed amount, or the size of several batches if that is more. A group's
+        // metadata is written in one batch, which with compression can hold much more than its own
+        // size. So the fixed amount is then the most that a batch may hold before compression.
         let base_limit =
             if step.settings.codec == Codec::None { METADATA_BYTES } else { UNPACKED_BYTES_MAX };
         let limit = base_limit.max(step.settings.batch_bytes_max.saturating_mul(METADATA_BATCHES));
 
+        // The metadata of a member that rejoins is counted twice, in `used_bytes` and in `bytes`.
+        // So that it is not locked out of its own group, such a member gets a higher limit.
         let is_member = match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(group)) => {
                 let instance = request.group_instance_id.as_deref();
@@ -210,7 +215,8 @@ impl ClassicGroup {
     pub(super) fn join(&mut self, joiner: Joiner, step: &mut Step) {
         let member_id = &joiner.request.member_id;
         if !self.accepts(member_id, step.settings.max_size) {
-            // The group is full. If the sender is a member that has rejoined too late, remove it.
+            // The group is full. During a rebalance the places go to those who join first, so the
+            // sender can be an existing member. In that case it is removed.
             self.dismiss(&joiner.request.member_id, "dropped out, because of group.max.size", step);
             step.refuse_join(joiner.ticket, "", ErrorCode::GroupMaxSizeReached);
         } else if !self.supports(&joiner.request.protocol_type, &joiner.request.protocols) {
@@ -284,8 +290,9 @@ impl ClassicGroup {
             State::CompletingRebalance if unchanged => {
                 self.reply_with_current_generation(&joiner, step)
             }
-            // The leader may know of changes that its metadata does not show, such as new partitions. So its
-            // JoinGroup starts a rebalance, except in the case that the module's documentation describes.
+            // The leader may know of changes that its metadata does not show, such as new
+            // partitions. So its JoinGroup starts a rebalance, except if it has sent no heartbeat
+            // in this generation and leads other members (see the module's documentation).
             State::Stable
                 if unchanged && (!self.is_leader(member_id) || self.may_ask_leader_again()) =>
             {
@@ -377,8 +384,12 @@ impl ClassicGroup {
         self.rebalance_or_complete(joiner.reason(), step);
     }
 
-    /// A static member returns without its member id. It takes its old place with a new id, and the old id is fenced.
+    /// Handles the JoinGroup of a static member that returns without its member id. The member
+    /// takes its old place with a new id, and requests that still wait under `old_id` are fenced.
+    /// A stable group whose protocol stays the same needs no rebalance (KIP-814).
     fn replace_static(&mut self, old_id: &Arc<str>, joiner: Joiner, step: &mut Step) {
+        // If this member leads, `rename` changes the leader's id. The response to an old client
+        // must name the earlier id, or that client would compute new assignments.
         let leader_before = self.leader.clone();
         let new_id = joiner.new_id.clone();
         if let Some((joining, syncing)) = self.rename(old_id, &new_id) {
@@ -393,7 +404,8 @@ impl ClassicGroup {
         step.cancel_session_timer(&self.id, old_id);
         step.set_session_timer(&self.id, &new_id, Millis::from(joiner.request.session_timeout_ms));
         let request = &joiner.request;
-        // This returns no earlier JoinGroup: `rename` has taken it.
+        // Store the member's new metadata and its waiting JoinGroup. The result, an earlier waiting
+        // JoinGroup, can be ignored: `rename` has taken that request, and it was refused above.
         self.update(
             &new_id,
             &request.protocols,

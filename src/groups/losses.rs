@@ -73,8 +73,9 @@ impl GroupMachine {
         now: Millis,
     ) -> Decision<Self> {
         let how = match request {
-            // Unlike other commits from outside, this one is accepted while the group has members. If
-            // they have committed in the restored topic already, `restore_offsets` leaves that alone.
+            // A commit for a topic that is being restored (`sender.restoring` says which). Unlike
+            // other commits from non-members, it is accepted while the group has members. Offsets
+            // that the members have already committed in the restored topic are not overwritten.
             GroupRequest::CommitOffsets { request, .. }
                 if sender.restores
                     && records::is_writable(&request.group_id)
@@ -85,6 +86,7 @@ impl GroupMachine {
                 step.reply(ticket, GroupReply::CommitOffsets(response));
                 return step.out;
             }
+            // `how` is the label for any offsets that the request turns out to destroy.
             GroupRequest::CommitOffsets { .. } => How::Reset,
             _ => How::Deleted,
         };
@@ -121,8 +123,9 @@ impl GroupMachine {
     ) -> Weak<()> {
         let mut groups = BTreeMap::<String, GroupChanges>::new();
         for (group, topic, partition, after) in changes {
-            // An undo must leave a note even where there was no offset, because the note is what
-            // marks the original change as undone.
+            // A request from `vltava undo` must leave a note even where there was no offset,
+            // because the note is what marks the original change as undone. The offset -1 then
+            // stands in for the missing one.
             let placeholder =
                 if sender.undoes.is_some() { Some(Committed::now(-1, -1, None, 0)) } else { None };
             let Some(before) = self.offsets.get(&group, &topic, partition).or(placeholder.as_ref())
@@ -159,6 +162,7 @@ impl GroupMachine {
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
 
             let lost = LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() };
+            // Add the loss to the group's history of events.
             self.record_offset_loss(&lost, moved);
             losses.push(lost);
         }

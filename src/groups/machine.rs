@@ -280,11 +280,13 @@ impl Machine for GroupMachine {
         }
     }
 
-    /// Passes a request to its handler. Handlers that get the `ticket` add their own reply, which
-    /// for JoinGroup and SyncGroup may come in a later decision.
+    /// Passes a request to its handler, and returns the decision. The `ticket` identifies the
+    /// request. Most handlers return their reply. Those that get the `ticket` add the reply to the
+    /// step themselves, which for JoinGroup and SyncGroup may happen in a later decision.
     fn decide(&mut self, ticket: Ticket, request: GroupRequest, now: Millis) -> Decision<Self> {
         let mut step = self.step(now);
-        // Checked first: a decision with more records than a batch holds would have to be undone.
+        // All records of a decision must fit into one batch. Handlers change the group in memory as
+        // they go, so a request that is known to be too large is refused before any handler runs.
         if request.written_bytes() > step.settings.batch_bytes_max {
             step.reply(ticket, request.refused(ErrorCode::MessageTooLarge));
             return step.out;
@@ -336,7 +338,10 @@ impl Machine for GroupMachine {
             // Requests of tools, of tests and of the broker itself.
             GroupRequest::ExpireSessions(group) => self.expire_sessions(&group, &mut step),
             GroupRequest::List(request) => GroupReply::List(self.list(&request)),
+            // The state of every group, for metrics.
             GroupRequest::Survey => GroupReply::Survey(self.survey()),
+            // Has this shard removed the offsets of all topics that were deleted up to `offset` in
+            // the metadata log?
             GroupRequest::HasApplied(offset) => GroupReply::HasApplied(
                 self.image.provenance.offset >= offset && self.deleted_topics.is_empty(),
             ),
@@ -406,6 +411,7 @@ impl Machine for GroupMachine {
                 self.expire(&mut step);
                 // Save the expired offsets, so that `vltava undo` can restore them.
                 self.report(&step.out.records, How::Expired, &Sender::default());
+                // If the tombstones have filled the batch, more may be due, so continue soon.
                 let interval_ms = self.settings.retention_check_interval_ms;
                 let pause_ms = if step.is_full() { PAUSE_MS } else { interval_ms };
                 step.set_timer(Timer::Expiry, pause_ms);
@@ -463,14 +469,16 @@ impl Machine for GroupMachine {
 
         step.set_timer(Timer::Expiry, self.settings.retention_check_interval_ms);
 
-        // The log has copies of the offsets of deleted topics. Save them where `vltava undo` looks.
+        // The offsets of a deleted topic were copied into records of this log (receipts). Pass
+        // those that were just loaded to the store on this broker's disk, where `vltava undo` looks.
         self.store_receipts();
-        // A topic with offsets may have been deleted while no coordinator ran. If undo has restored an
-        // older topic in its place, its readers must join again.
+        // A topic with offsets may have been deleted while no coordinator ran. If `vltava undo`
+        // deleted it, to restore an older topic of the same name, its consumers must join again.
         self.find_topics_deleted_before();
         self.rejoin_readers_of_namesakes(&mut step);
 
-        // The changes while the log was loaded.
+        // Handle the topics that were deleted or restored while the log was being loaded, and start
+        // to remove the offsets of all deleted topics.
         self.find_deleted_topics(since);
         self.expire_deleted_topics(&mut step);
         self.topics_restored(since, &mut step);
@@ -484,6 +492,7 @@ impl Machine for GroupMachine {
     /// *switch*), and changes of topics and brokers, which can lead to new assignments and to deleted
     /// offsets.
     fn image_changed(&mut self, image: &Arc<Image>, now: Millis) -> Decision<Self> {
+        // The image may change the broker's dynamic settings, so read them again.
         if let Some(settings_now) = &self.settings_now {
             self.settings = settings_now();
         }
@@ -494,7 +503,9 @@ impl Machine for GroupMachine {
             self.dismiss_moved_members(&mut step);
         }
 
-        // Of the brokers, only their racks matter to assignments.
+        // Groups are affected only by the layout of topics (their partitions and replicas, but not
+        // their leaders) and by the brokers' racks. If both images share one map of brokers, no
+        // rack can have changed.
         let racks_are_same = image.cluster.brokers.ptr_eq(&before.cluster.brokers);
         if image.topics.has_layout_of(&before.topics) && racks_are_same {
             // A new image arrives every half second, and most have no changes for groups.

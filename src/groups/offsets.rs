@@ -164,7 +164,8 @@ impl Offsets {
             return;
         }
 
-        // This is the group's first offset in the topic. All groups share one copy of the name.
+        // This is the group's first offset in the topic. All groups share one copy of the topic's
+        // name, which `names` holds together with the number of groups that use it.
         let name = match self.names.get_key_value(topic) {
             Some((name, _)) => name.clone(),
             None => topic.into(),

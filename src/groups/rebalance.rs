@@ -104,6 +104,7 @@ impl ClassicGroup {
     /// next generation. Static members stay until their sessions end.
     pub(super) fn complete_join(&mut self, step: &mut Step) {
         step.cancel(Timer::Join(self.id.clone()));
+        // If this was the first rebalance of an empty group, its initial delay is over.
         self.initial = None;
         let absent: Vec<Arc<str>> = self
             .members
@@ -116,6 +117,7 @@ impl ClassicGroup {
             self.dismiss(member, history::NOT_REJOINED, step);
         }
 
+        // The leader must be a member that has rejoined. `elect_leader` fails if there is none.
         if !self.elect_leader() && !self.members.is_empty() {
             // Only static members remain, and none has rejoined. Wait until one does, or their sessions end.
             info!(group = %self.id, "no member has rejoined in time");
@@ -174,11 +176,14 @@ impl ClassicGroup {
         );
 
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
+        // A static member that has not rejoined has no waiting JoinGroup, but is still part of the
+        // new generation.
         for id in ids {
             if let Some(ticket) = self.take_joining(&id) {
                 step.reply(ticket, GroupReply::Join(self.join_reply(&id)));
             }
             let Some(member) = self.members.get_mut(&id) else { continue };
+            // A new member learns its id from this response, and can send heartbeats from now on.
             member.is_new = false;
             let session_ms: Millis = member.session_ms();
             step.set_session_timer(&self.id, &id, session_ms);

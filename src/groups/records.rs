@@ -129,7 +129,9 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
                 record.value.as_ref().map(|value| decode_snapshot(&group, value)).transpose()?;
             Ok(Entry::Group { group, snapshot: snapshot.map(Box::new) })
         }
-        // All other keys begin with the group's name, and none uses the flexible encoding.
+        // The records of consumer, share and streams groups. All their keys begin with the group's
+        // name, and none uses the flexible encoding. So the name can be read by decoding the start
+        // of the key as a classic group's key, which has only that field.
         other => {
             let RecordType(type_code) = other;
             let Some(kind) = other.kind() else { return Ok(Entry::Unknown(type_code)) };
@@ -193,6 +195,7 @@ fn read_member(member: MemberMetadata, protocol: Option<&str>) -> Member {
     } else {
         member.rebalance_timeout
     };
+    // The bytes are copied, so that the member does not keep the record's whole buffer alive.
     let protocol = JoinGroupRequestProtocol {
         name: protocol.unwrap_or_default().into(),
         metadata: Bytes::copy_from_slice(&member.subscription),
@@ -266,7 +269,8 @@ fn group_key(group_id: &str) -> Bytes {
     writer.freeze()
 }
 
-/// The record of a committed offset. Only version 1 has a field for an expiry time, which old clients may set.
+/// The record of a committed offset. It is written in version 4, unless an old client has set an
+/// expiry time: only version 1 has a field for that.
 pub(super) fn offset(
     group_id: &str,
     topic: &str,

@@ -106,6 +106,8 @@ impl GroupMachine {
             return;
         }
 
+        // The group is missing, or has another protocol than the record. A record with a value
+        // creates or replaces the group.
         if self.groups.get(group_id).is_none_or(|group| group.kind() != kind) {
             // Ignore the tombstone of a group that was replaced by one of another protocol.
             if value.is_none() {

@@ -215,7 +215,7 @@ impl GroupRequest {
     /// clients of this request understand.
     pub(crate) fn refused(&self, code: ErrorCode) -> GroupReply {
         let code = match self {
-            // This only wraps a request, which translates the code itself.
+            // `From` only wraps a request with its sender. The inner request translates the code.
             Self::From(..) => code,
             Self::FetchOffsets { .. } => fetch_code(code),
             Self::Heartbeat(_) => heartbeat_code(code),
@@ -244,6 +244,7 @@ impl GroupRequest {
             Self::StreamsHeartbeat(_) => streams_heartbeat_refused(code),
             Self::DescribeStreams { group_ids } => describe_streams_refused(group_ids, code),
 
+            // In LeaveGroup this error belongs to each member, and not to the whole response.
             Self::Leave(request) if code == ErrorCode::UnknownMemberId => {
                 GroupReply::Leave(all_members_unknown(request))
             }

@@ -37,9 +37,10 @@ impl GroupMachine {
     /// Commits the offsets of a restored topic, except for partitions in which the group has
     /// already committed since the topic was restored.
     ///
-    /// `restoring` names the deleted topic; the tool of release 0.2.0 sends none. If that topic is not
-    /// restored yet, a commit that is marked as early (`is_ahead`) waits in memory until then. Any other
-    /// gets a retriable error.
+    /// `restoring` names the deleted topic; the tool of release 0.2.0 does not send it. If that
+    /// topic is not restored yet, a commit that is marked as early (`is_ahead`) waits in memory
+    /// until then. A commit without that mark gets a retriable error, as does an early commit if
+    /// too many are waiting.
     pub(super) fn restore_offsets(
         &mut self,
         mut request: OffsetCommitRequest,
@@ -73,7 +74,8 @@ impl GroupMachine {
                     .get(&request.group_id, &topic.name, partition.partition_index)
                     .is_none_or(|committed| Some(committed.topic_id) != current_id)
             });
-            // Only if the topic is known to be the restored one do the offsets get its id.
+            // The offsets get the topic's id only if `restoring` has confirmed that this is the
+            // restored topic. Otherwise they get the zero id, which matches any topic of the name.
             topic.topic_id = if restoring.is_some() {
                 current_id.unwrap_or_default()
             } else {

@@ -53,6 +53,8 @@ impl ConsumerSettings {
             *slot = Some(assignor);
         }
 
+        // Each `bounded` setting has the broker's value, and the limits within which a group may
+        // override it.
         let common = CommonSettings {
             session_timeout_ms: bounded(
                 config.group_consumer_session_timeout_ms(),

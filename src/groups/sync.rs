@@ -94,7 +94,9 @@ impl ClassicGroup {
                     self.assign(request, step);
                 }
             }
-            // The leader was asked for its assignments again, without a rebalance, and they differ.
+            // A leader that rejoins unchanged may be given the current generation again, without a
+            // rebalance. It then computes the assignments anew. If they differ from the stored
+            // ones, a rebalance is needed after all.
             State::Stable if self.is_reassigned(&request) => {
                 step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
                 self.rebalance_because("the leader's assignments have changed", step);
@@ -160,6 +162,7 @@ impl ClassicGroup {
     /// that wait in SyncGroup. The replies are sent once the group's record is committed.
     fn assign(&mut self, request: SyncGroupRequest, step: &mut Step) {
         info!(group = %self.id, generation = self.generation, members = self.members.len(), "assignments received");
+        // The bytes are copied, so that the members do not keep the request's buffer alive.
         let mut assignments: HashMap<String, Bytes> = request
             .assignments
             .into_iter()
@@ -180,7 +183,9 @@ impl ClassicGroup {
             }
         }
 
-        // The group is written now that it is stable: a new shard loads only stable and empty groups.
+        // A classic group is written only when it is stable or empty, and it is about to become
+        // stable. If the record does not fit into a batch, no member gets its assignment, and all
+        // must rejoin.
         let record = records::group(self);
         if !step.has_room_for(&record) {
             return self.reject_assignments(waiting, step);

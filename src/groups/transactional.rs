@@ -46,9 +46,11 @@ impl GroupMachine {
         request: &TxnOffsetCommitRequest,
         version: i16,
     ) -> Result<(), ErrorCode> {
-        // Older clients know neither GROUP_ID_NOT_FOUND nor STALE_MEMBER_EPOCH.
+        // Clients before version 6 know neither GROUP_ID_NOT_FOUND nor STALE_MEMBER_EPOCH, and get
+        // ILLEGAL_GENERATION instead.
         let for_version = |code| if version < 6 { ErrorCode::IllegalGeneration } else { code };
         let generation = request.generation_id_or_member_epoch;
+        // The group id is stored with each offset, so it must be short enough for a record.
         if !records::is_writable(&request.group_id) {
             return Err(ErrorCode::InvalidGroupId);
         }
@@ -65,6 +67,7 @@ impl GroupMachine {
                     member_id: &request.member_id,
                     instance_id: request.group_instance_id.as_deref(),
                     epoch: generation,
+                    // This is the version of OffsetCommit. `None` marks a transactional commit.
                     version: None,
                 };
                 self.check_modern_commit(group, committer, request).map_err(|code| match code {

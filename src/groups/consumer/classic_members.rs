@@ -33,8 +33,9 @@ use vltava_protocol::wire::messages::sync_group::{SyncGroupRequest, SyncGroupRes
 use vltava_protocol::wire::stored::consumer_protocol::ConsumerProtocolSubscription;
 
 impl GroupMachine {
-    /// Handles a classic JoinGroup request for a consumer group (KIP-848). Unlike in a classic group, it
-    /// is answered at once.
+    /// Handles a classic JoinGroup request for a consumer group (KIP-848). Unlike in a classic
+    /// group, the request does not wait for the other members: it is answered at once, under the
+    /// request id `ticket`.
     pub(crate) fn join_consumer_group(
         &mut self,
         ticket: Ticket,
@@ -56,8 +57,10 @@ impl GroupMachine {
                 let has_stable_assignment =
                     group.epochs.group == epoch_before && group.state() == State::Stable;
                 step.reply(ticket, GroupReply::Join(response));
-                // The new member may have replaced the last member of the consumer protocol. The group
-                // then becomes a classic group again.
+                // A static member can restart with the classic protocol, and so replace the last
+                // member of the consumer protocol. The group then becomes a classic group again,
+                // although no member leaves. If the join has changed no assignment, the classic
+                // group starts without a rebalance.
                 let leaving = [];
                 self.downgrade_without(&request.group_id, &leaving, has_stable_assignment, step);
             }
@@ -81,7 +84,8 @@ impl GroupMachine {
             Err(code) => return step.refuse_sync(ticket, code),
         };
 
-        // The assignment is encoded in the same version as the member's subscription.
+        // The assignment is encoded in the same version as the member's subscription, which is the
+        // metadata of its first (preferred) protocol.
         let metadata = member
             .profile
             .classic
@@ -92,6 +96,7 @@ impl GroupMachine {
         let assigned = classic_protocol::without_epochs(&member.current.assigned);
         let assignment = classic_protocol::write_assignment(&assigned, &metadata, &image);
 
+        // JoinGroup has set a deadline for this SyncGroup, and the member has met it.
         step.cancel(Timer::ClassicSync { group: group.id.clone(), member: member.id.clone() });
         step.set_session_timer(&group.id, &member.id, session_ms(&member));
         let response = SyncGroupResponse {
@@ -127,13 +132,15 @@ impl GroupMachine {
         let must_rejoin = member.current.epoch < group.epochs.assignment
             || group.can_assign(settings, step.now)
             || match member.current.state {
-                // The next JoinGroup reports the revoked partitions.
+                // The member must give up partitions, and confirms that with its next JoinGroup.
                 MemberState::Unrevoked => true,
-                // Rejoining is useless until another member has revoked a partition.
+                // The member waits for partitions that other members own. Rejoining is useless
+                // until such a partition has been revoked.
                 MemberState::Unreleased => !group.waits_for_others(&member),
                 _ => false,
             };
         if must_rejoin {
+            // Start the deadline for the member's JoinGroup.
             group.expect_rejoin(&member, step);
             return Err(ErrorCode::RebalanceInProgress);
         }
@@ -258,7 +265,8 @@ impl ConsumerGroup {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
-        // A member that must revoke partitions has to get its assignment first, to learn which to revoke.
+        // A member that must revoke partitions (`Unrevoked`) is not told to rejoin yet. It has to
+        // get its assignment first, to learn which partitions to revoke.
         if self.epochs.assignment > member.current.epoch
             && member.current.state != MemberState::Unrevoked
         {
@@ -298,12 +306,14 @@ impl ConsumerGroup {
         // Errors carry an empty member id.
         let refuse = |code| (code, String::new());
 
+        // `group.consumer.migration.policy=disabled` forbids groups that mix the two protocols.
         if inputs.settings.migration.is_disabled() {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
         let instance_id = request.group_instance_id.as_deref();
         self.check_room(&member_id, instance_id, inputs.settings.common.size_max)
             .map_err(|error| refuse(error.code))?;
+        // The classic members must keep at least one protocol (assignor) in common.
         if !self.supports(request) {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
@@ -336,14 +346,16 @@ impl ConsumerGroup {
         let before = self.member_or_new(&member_id);
         let subscription =
             updated_subscription(&before.profile, request, context, &sent_subscription);
-        // This member has no regular expression, but those of other members may be due for a refresh.
+        // Storing the subscription also resolves the group's regular expressions that are due for
+        // a refresh, among the topics that this client may see (`context.filter`). A classic
+        // member has no expression, but other members may.
         let has_changed = self.resubscribe(&before, subscription, &context.filter, inputs, step);
         self.assign_if_due(inputs, step);
         let owned = classic_protocol::owned(&sent_subscription, inputs.image);
         self.reconcile(&member_id, has_changed, Some(&owned), inputs, step)
             .map_err(|error| refuse(error.code))?;
 
-        // The member has rejoined in time.
+        // If the member was told to rejoin, it has now met the deadline for that.
         self.volatile.told_to_rejoin.remove(&member_id);
         step.cancel(Timer::ClassicJoin { group: self.id.clone(), member: member_id.clone() });
         step.set_session_timer(&self.id, &member_id, Millis::from(request.session_timeout_ms));

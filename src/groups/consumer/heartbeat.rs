@@ -150,9 +150,12 @@ impl ConsumerGroup {
         let request = &heartbeat.request;
         let sender = sender(request);
         self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
+        // Check the member's id and epoch. A member that has lost a response still sends its
+        // previous epoch, which is accepted if the member reports only partitions assigned to it.
         let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
 
-        // From here on the only possible errors make the member join again.
+        // The checks are done, and the group is changed from here on. That is safe, because each
+        // error that can still occur makes the member join again.
         let member_id: Arc<str> =
             if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
         // A static member has returned under a new member id.
@@ -175,7 +178,9 @@ impl ConsumerGroup {
         step.set_session_timer(&self.id, &member_id, inputs.settings.common.session_ms());
 
         let member = self.member(&member_id)?;
-        // A member that holds on to a namesake for too long is fenced, so that it gets the restored topic.
+        // When `vltava undo` deletes a namesake, the members must revoke its partitions before
+        // they get those of the restored topic. librdkafka sometimes never does that. Such a
+        // member is fenced some time after the group's last change, so that it joins afresh.
         if step.now - self.changed_at > NAMESAKE_REVOCATION_MS
             && self.keeps_namesake(member, inputs.image)
         {
@@ -255,6 +260,7 @@ impl ConsumerGroup {
             target: self.target(member_id).unwrap_or(&empty),
             has_subscription_changed,
             subscribed: &subscribed,
+            // Unlike `owned`, this asks the coordinator's state, and about all members.
             is_owned: &|topic, partition| self.is_owned(topic, partition),
             owned,
         }

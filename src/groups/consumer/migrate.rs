@@ -65,8 +65,9 @@ impl GroupMachine {
         Ok(())
     }
 
-    /// Downgrades the group to a classic group if only classic members remain without the `leaving`
-    /// members, which must be sorted. Returns false if the group stays as it is.
+    /// Downgrades a consumer group to a classic group, if all members that stay use the classic
+    /// protocol and the settings allow it. The `leaving` members, which must be sorted, are left
+    /// out of the classic group. Returns false, and changes nothing, if there is no downgrade.
     ///
     /// The remaining members must rejoin, unless `has_stable_assignment` says that they already have
     /// their target assignments.
@@ -162,9 +163,10 @@ fn upgrade(
         let metadata = member_metadata(member, &protocol);
         let subscription = classic_protocol::subscription(&metadata).map_err(malformed)?;
         let assignment = classic_protocol::assignment(&member.assignment).map_err(malformed)?;
-        // A client's assignor can send user data with the partitions, but the coordinator's cannot.
-        // librdkafka's standard assignors only echo the member's own data, which nobody reads.
-        // So only a custom assignor with user data prevents the upgrade.
+        // In a classic group the leader's assignor can send user data along with the partitions.
+        // In a consumer group the coordinator assigns, so such data would be lost. That does no
+        // harm with librdkafka's standard assignors: they only echo the member's own data, which
+        // nobody reads. So only a custom assignor with user data prevents the upgrade.
         let is_standard = STANDARD_ASSIGNORS.contains(&&*protocol);
         if !is_standard && assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
             return Err(refuse_upgrade(
@@ -187,13 +189,16 @@ fn upgrade(
     // All checks for the upgrade have passed; only now is the classic group changed.
     answer_waiting(classic, step);
     let mut group = ConsumerGroup::new(classic.id.clone());
+    // Each `group.write` below changes the new group and appends the record of that change. The
+    // order is: subscriptions (profiles), group epoch, target assignments, current assignments.
     let out = &mut step.out.records;
     out.push(records::group_tombstone(&classic.id));
     for (id, subscription, _) in &members {
         let profile = Arc::new(subscription.clone());
         group.write(Change::Profile(id.clone(), Some(profile)), out);
     }
-    // The generation becomes the group's epoch. The hash of its topics is not computed yet.
+    // The generation becomes the group's epoch. The hash by which the group notices changes of its
+    // subscribed topics is not computed yet.
     let metadata_hash = 0;
     group.write_epoch(generation, metadata_hash, out);
 
@@ -294,7 +299,8 @@ fn to_classic_group(
     step: &Step,
 ) -> ClassicGroup {
     let mut classic = ClassicGroup::new(group.id.clone(), step.now);
-    // The classic group is recorded as stable. The caller then starts a rebalance, which begins a new generation.
+    // The classic group is recorded as stable. If the members do not have their target assignments
+    // yet, `downgrade_without` then starts a rebalance, which begins a new generation.
     classic.state = State::Stable;
     classic.generation = group.epochs.group;
 

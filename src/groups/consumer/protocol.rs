@@ -209,6 +209,7 @@ impl Protocol for Consumer {
             (GroupKey::ConsumerGroupPartitionMetadata(_), value) => {
                 group.specific.has_partition_metadata = value.is_some();
             }
+            // The topics that a subscription's regular expression was last found to match.
             (
                 GroupKey::ConsumerGroupRegularExpression(key),
                 Some(GroupValue::ConsumerGroupRegularExpression(value)),

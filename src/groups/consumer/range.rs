@@ -25,7 +25,8 @@ struct Division {
 /// Divides each topic into consecutive ranges of partitions, one for each subscriber. Returns the
 /// target assignment of each member of `spec`, in their order.
 pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
-    // Static members come first, by instance id, so that their ranges survive a restart.
+    // Static members come first, by instance id: a restart changes a member's id but not its
+    // instance id, so the member keeps its ranges.
     let mut order: Vec<usize> = (0..spec.members.len()).collect();
     order.sort_by_cached_key(|index| {
         let member = &spec.members[*index];
@@ -33,6 +34,8 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
         (instance.is_none(), instance, member.id.to_owned())
     });
 
+    // Count each topic's subscribers. Each of them gets `quota` partitions, and the first `extra`
+    // subscribers get one more. `next` is the first partition that has not been given out.
     let mut subscribers: HashMap<TopicId, PartitionId> = HashMap::new();
     for topic in spec.members.iter().flat_map(|member| &member.topics) {
         *subscribers.entry(*topic).or_default() += 1;

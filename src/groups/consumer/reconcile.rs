@@ -39,9 +39,13 @@ impl Reconciler<'_> {
     pub(crate) fn step(&self) -> Result<Current, ApiError> {
         let current = self.current;
         Ok(match current.state {
+            // The member moves on if there is a new target, if it has confirmed its revocation, or
+            // if it waits for partitions, which may be free by now.
             MemberState::Stable if current.epoch != self.target_epoch => self.next(current.epoch),
             MemberState::Unrevoked if !self.owns_any(&current.revoking) => self.next(current.epoch),
             MemberState::Unreleased => self.next(current.epoch),
+            // The member is at its target, or is still revoking. It stays in its epoch, but gives
+            // up at once the topics to which it no longer subscribes.
             MemberState::Stable | MemberState::Unrevoked => {
                 if self.has_subscription_changed {
                     self.drop_unsubscribed()
@@ -145,12 +149,14 @@ impl Reconciler<'_> {
             }
         }
 
-        // The epoch does not change until the partitions are revoked, because the member's commits belong to its old
-        // assignment.
+        // The epoch does not change until the partitions are revoked, because the member's commits
+        // belong to its old assignment. If the member reports that it owns none of them, there is
+        // no revocation to wait for, and `revoking` is dropped.
         if !revoking.is_empty() && self.owns_any(&revoking) {
             return self.with_state(epoch, MemberState::Unrevoked, assigned, revoking);
         }
 
+        // Each partition is stored with the epoch in which the member got it.
         for (topic, partition) in free {
             assigned.entry(topic).or_default().insert(partition, self.target_epoch);
         }

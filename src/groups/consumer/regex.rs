@@ -111,7 +111,8 @@ pub(crate) fn resolve(
                 topics.insert(name.to_string());
             }
             Some(false) => {}
-            // Continue, so that the filter learns of all topics that the next attempt needs.
+            // The authorizer has no answer yet, so the caller must try again. Still ask about the
+            // remaining topics, so that the filter learns of all that the next attempt needs.
             None => are_permissions_known = false,
         }
     }

@@ -29,8 +29,9 @@ impl ConsumerGroup {
     ) -> bool {
         let names_changed = subscription.topics != before.profile.topics;
         let regex_changed = subscription.regex != before.profile.regex;
-        // If the topic names have changed too, the expression waits for the next heartbeat. Kafka resolves expressions
-        // on another thread, and clients' tests expect the two steps.
+        // In Kafka, another thread resolves expressions, so a member first gets the topics that it
+        // names, and later those that its expression matches. Clients' tests expect these two
+        // steps. So if both have changed, the expression is resolved only at the next heartbeat.
         let is_postponed = regex_changed && names_changed && !subscription.topics.is_empty();
         let postponed = is_postponed.then(|| subscription.regex.clone());
 
@@ -43,6 +44,7 @@ impl ConsumerGroup {
             former_assignor.is_some_and(|former| former != self.preferred_assignor(default));
 
         if regex_changed {
+            // Write tombstones for the resolved expressions that no member uses any more.
             self.write_unused_regexes(&mut step.out.records);
         }
         let (matches_changed, is_complete) =
@@ -52,7 +54,9 @@ impl ConsumerGroup {
         // A new group still has epoch 0, and needs its first assignment.
         let must_raise = changed || matches_changed || assignor_changed || self.epochs.group == 0;
         self.raise_epoch_if(must_raise, inputs.image, step);
-        // If an expression still waits for a permission, the next heartbeat checks the topics again.
+        // The flag tells later heartbeats that the group is up to date with the topics' metadata.
+        // It stays false while the authorizer has not said whether the client may see a matching
+        // topic, so that the next heartbeat resolves the expression again.
         self.has_checked_topics = is_complete;
         changed
     }
@@ -70,7 +74,9 @@ impl ConsumerGroup {
         step: &mut Step,
     ) -> (bool, bool) {
         let refresh_ms = inputs.settings.regex_refresh_interval_ms;
-        // An expression is resolved again at the refresh interval, and when topics have changed since.
+        // An expression is resolved again at the refresh interval, and when topics may have changed
+        // since: a change of topics clears `has_checked_topics`, and `resolved.version` is the
+        // offset of the metadata log at which the stored result was computed.
         let is_due = |expression: &str, resolved: Option<&Resolved>| match resolved {
             None => postponed != Some(expression),
             Some(resolved) => {

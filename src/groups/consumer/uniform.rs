@@ -19,12 +19,14 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
         return vec![Target::new(); spec.members.len()];
     }
 
+    // `free` starts with the partitions that were in no member's previous target.
     let (mut free, total) = unassigned(spec, subscribed);
     let members = spec.members.len();
     let quota = total / members;
     let mut extra = total % members;
     let subscribed: HashSet<TopicId> = subscribed.iter().copied().collect();
 
+    // `unfilled` collects the members that stay below their quota, and by how many partitions.
     // Each member keeps its previous partitions as far as its quota allows. The rest become free.
     let mut targets = Vec::with_capacity(members);
     let mut unfilled = Vec::new();
@@ -34,7 +36,9 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
         let (target, mut room) =
             keep_previous(member.current, &subscribed, quota + bonus, &mut free);
 
-        // A member that does not need the extra partition leaves it to later members, if there are enough of them.
+        // This member could not fill its room with previous partitions, so it would get the extra
+        // partition only by a move. A later member may already own one. So the extra partition is
+        // left to the later members, as long as enough of them remain to take all extra partitions.
         if room > 0 && bonus > 0 && members - index > extra {
             room -= 1;
             bonus = 0;

@@ -54,6 +54,8 @@ impl Builder {
             }
         }
 
+        // For each topic, a list with one slot for each partition. A slot holds the position of
+        // the partition's owner in `spec.members`.
         let mut owners: HashMap<TopicId, Vec<Option<usize>>> = subscribers
             .keys()
             .map(|topic| {
@@ -62,6 +64,7 @@ impl Builder {
             })
             .collect();
 
+        // The number of partitions of each member, over all topics.
         let mut sizes = vec![0; spec.members.len()];
         for (index, member) in spec.members.iter().enumerate() {
             for (topic, partitions) in member.current {
@@ -168,7 +171,8 @@ impl Builder {
             };
 
             let to = balancer.next_least(&self.sizes);
-            // The `next_least` call may have made the members' loads equal.
+            // Picking the two members has advanced the balancer's highest and lowest load, which
+            // may now differ by at most one. A move would then gain nothing.
             if balancer.is_balanced() {
                 break;
             }

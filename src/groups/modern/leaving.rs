@@ -31,6 +31,8 @@ impl GroupMachine {
             // It has stopped, so it has nothing left to revoke.
             let revoking = Default::default();
             let mut left = Current { epoch: LEFT_TEMPORARILY, revoking, ..member.current };
+            // A streams group resets the epochs of the member's tasks here, because the member will
+            // return with epoch 0.
             P::suspend(&mut left.assigned);
             group.write(Change::Current(member.id, Some(left)), &mut step.out.records);
         } else {
@@ -40,6 +42,7 @@ impl GroupMachine {
                 history::LEFT,
                 step,
             );
+            // Remove the member, so that the others get its partitions or tasks.
             self.fence(sender.group_id, &[member.id], step);
         }
         Ok(())

@@ -36,8 +36,10 @@ impl Reader {
     }
 }
 
-/// Checks that a client may commit offsets for all of these partitions. If the member has lost one of them, the whole
-/// request is refused, because the member must learn that it is behind.
+/// Checks that a client may commit offsets for all of these partitions. If the member has lost one
+/// of them, the whole request is refused, because the member must learn that it is behind.
+///
+/// `committer.version` is the version of OffsetCommit, or `None` for TxnOffsetCommit.
 pub(crate) fn check_commit<'a>(
     group: &dyn ModernGroup,
     committer: Committer<'_>,
@@ -48,7 +50,7 @@ pub(crate) fn check_commit<'a>(
         return Ok(());
     }
 
-    // Before version 3 of TxnOffsetCommit the request does not name the member.
+    // Before version 3, TxnOffsetCommit does not name the member, so there is nothing to check.
     let is_unnamed =
         committer.epoch == -1 && committer.member_id.is_empty() && committer.instance_id.is_none();
     let is_transactional = committer.version.is_none();
@@ -63,6 +65,7 @@ pub(crate) fn check_commit<'a>(
         return Ok(());
     }
 
+    // Look up the member's current epoch and its protocol.
     let member = group.reader(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
     // Member epochs exist only from version 9 of OffsetCommit on.
     if !member.is_classic && committer.version.is_some_and(|version| version < 9) {

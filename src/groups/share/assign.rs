@@ -37,6 +37,7 @@ type Part = (TopicId, PartitionId);
 /// Returns the target assignment of each member, in their order.
 fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partitions) -> Vec<Target> {
     let topics = members.first().map_or(&[][..], |member| &member.topics);
+    // A `Part` is a topic id with a partition number.
     let parts: Vec<Part> = topics.iter().flat_map(|topic| parts_of(*topic, assignable)).collect();
     let assignable_parts: BTreeSet<Part> = parts.iter().copied().collect();
 
@@ -112,8 +113,9 @@ fn spread<P: Copy + Ord>(
         return vec![Vec::new(); held.len()];
     }
 
-    // `sharing` members share each partition, and a member gets `each` partitions on average. Rounding
-    // the running total up turns that fraction into whole quotas.
+    // Each partition needs `sharing` members, so that no member is idle. A member then gets `each`
+    // partitions on average, which can be a fraction. Rounding the running total up turns it into
+    // whole quotas: an average of 1.5 gives the totals 2, 3, 5, 6, and so the quotas 2, 1, 2, 1.
     let sharing = subscribers.len().div_ceil(parts.len());
     let each = (sharing * parts.len()) as f64 / subscribers.len() as f64;
     let mut quotas = vec![0; held.len()];
@@ -137,7 +139,8 @@ fn spread<P: Copy + Ord>(
     }
     inserted.extend(parts.iter().filter(|part| !sharers.contains_key(*part)));
 
-    // Take partitions away from members that are above their quota.
+    // Take partitions away from members that are above their quota. Kafka takes the first ones in
+    // the order of a Java hash table, which depends on the table's capacity.
     for (member, held) in held.iter_mut().enumerate() {
         let excess = held.len().saturating_sub(quotas[member]);
         let order = in_java_order(held.iter().copied(), grown_capacity(held.len()), &hash);
@@ -159,7 +162,7 @@ fn spread<P: Copy + Ord>(
     }
 
     // Give the partitions that lack members to the members below their quota. In Kafka's hash table,
-    // later elements of a bucket come before earlier ones.
+    // later elements of a bucket come before earlier ones, which is why the list is reversed.
     let capacity = sized_capacity(parts.len(), inserted.len());
     let order = in_java_order(inserted.into_iter().rev(), capacity, &hash);
     fill(&order, sharing, &quotas, &mut sharers, &mut held);

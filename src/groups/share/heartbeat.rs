@@ -106,6 +106,7 @@ impl GroupMachine {
         let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
         let settings = step.settings.share.with_group_overrides(&image, group_id);
+        // The more members this node has, the longer the interval between heartbeats may become.
         let idle_ms = settings.common.idle_ms(members_on_node);
         let group = self.group_mut::<Share>(group_id)?;
         let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);
@@ -136,8 +137,9 @@ impl ShareGroup {
     /// Handles the heartbeat of a member that joins or stays: stores its subscription, computes a new
     /// target assignment if one is due, and gives the member its part of it.
     ///
-    /// Returns the response, and the request that has the share coordinator initialize the partitions
-    /// without state. `idle_ms` is the heartbeat interval while nothing changes.
+    /// A partition can be assigned only after the share coordinator has initialized its state. So
+    /// besides the response, this returns the request for the share coordinator, if partitions lack
+    /// state. `idle_ms` is the heartbeat interval while nothing changes.
     fn heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
@@ -157,8 +159,11 @@ impl ShareGroup {
 
         let is_assignment_current = !self.epochs.is_assignment_due();
         let stateless = self.partitions_without_state(inputs, step.now);
-        // A new epoch is also needed to repeat an initialization, because each request for a partition
-        // must have a higher one, and to assign partitions whose initialization has finished since.
+        // The group needs a new epoch in three cases:
+        // - The member's subscription has changed.
+        // - A request to initialize a partition must be repeated, and the last one had the current
+        //   epoch. The two requests must not be mistaken for each other.
+        // - Partitions have been initialized since the target assignment was computed.
         let must_raise = has_changed
             || self.was_asked_about(&stateless)
             || (is_assignment_current && self.has_unassigned(inputs.image, step.now));

@@ -32,16 +32,20 @@ pub struct Outcome {
 }
 
 impl ShareGroup {
-    /// The partitions of the members' topics for which the share coordinator must be asked to initialize
-    /// state now. Those with a recent request that is still unanswered are left out.
+    /// The partitions of the members' topics for which the share coordinator must be asked to
+    /// initialize state now. Those with a recent request that is still unanswered are left out.
+    /// Returns none for a while after the share coordinator has refused a request, and while a
+    /// request to delete state may be in flight.
     pub(super) fn partitions_without_state(
         &self,
         inputs: Inputs<'_>,
         now: Millis,
     ) -> BTreeMap<TopicId, TopicState> {
         let paused_until = self.volatile.paused_until;
-        // The backoff after a refusal. The lower bound ends it if the clock was set back.
+        // The pause after a refusal lasts `PAUSE_MS`. Its start is checked too, so that a clock
+        // that was set back cannot prolong it.
         let is_paused = (paused_until.saturating_sub(PAUSE_MS)..paused_until).contains(&now);
+        // The group's requests to the share coordinator that may still be in flight.
         let calls = &self.volatile.calls;
         let image = inputs.image;
         // State that is initialized during a deletion may be deleted too, or outlive its group.
@@ -131,8 +135,8 @@ impl GroupMachine {
         if refused.is_empty() {
             return;
         }
-        // Try again after a pause, and with an epoch above that of any state that fenced the
-        // request.
+        // Try again after a pause. An earlier group of the same name may have left state with an
+        // epoch that fences this group's requests (`fenced_by`), so continue above that epoch.
         group.volatile.paused_until = step.now.saturating_add(PAUSE_MS);
         if let Some(state_epoch) = fenced_by.filter(|epoch| *epoch >= group.epochs.group) {
             group.raise_epoch(state_epoch.saturating_add(1), step);

@@ -124,7 +124,8 @@ impl GroupMachine {
             return ShareReply::AlterOffsets { response, initialize: None };
         }
 
-        // Each request for a partition needs a higher epoch than the one before.
+        // The request carries the group's epoch. If an earlier request for one of these partitions
+        // had the same epoch, raise it, so that the two cannot be mistaken for each other.
         if group.was_asked_about(&to_initialize) {
             group.raise_epoch(group.epochs.group.saturating_add(1), step);
         }
@@ -154,6 +155,7 @@ impl GroupMachine {
         let mut partitions = Partitions::new();
         for requested in &request.topics {
             let topic = image.topics.id(&requested.topic_name);
+            // `delete` only marks the state, and returns the partitions that have any.
             if let Some(topic) = topic
                 && let Some(with_state) = group.specific.states.delete(topic, &image)
             {
@@ -175,6 +177,8 @@ impl GroupMachine {
         }
 
         if !partitions.is_empty() {
+            // While the request may be in flight, the group initializes no state, which could be
+            // deleted along with the old.
             group.volatile.calls.record_deletion(partitions.keys().copied(), step.now);
             group.write_states(&mut step.out.records);
         }

@@ -50,7 +50,8 @@ pub struct ShareSettings {
 }
 
 impl ShareSettings {
-    /// The settings in a node's configuration, for groups without their own.
+    /// The settings in a node's configuration, for groups without their own. `bounded` stores a
+    /// value with the lowest and the highest that a single group may set in its place.
     pub fn from_config(config: &Config) -> Self {
         let common = CommonSettings {
             session_timeout_ms: bounded(
@@ -89,7 +90,7 @@ impl ShareSettings {
                 config.group_share_min_partition_max_record_locks(),
                 config.group_share_max_partition_max_record_locks(),
             ),
-            // The remaining settings exist only for single groups.
+            // The remaining settings have no broker-wide form, and can be set only for a group.
             ..Self::default()
         }
     }

@@ -39,9 +39,13 @@ impl StreamsGroup {
         if sender.epoch == 0 {
             self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         }
+        // Check the member's id and epoch. `replaced` is the earlier id of a static member that
+        // returns under a new one.
         let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
 
-        // Resolve the topology against the topics again, unless neither has changed.
+        // Choose between the group's topology and the request's. Then *configure* it: fit it to the
+        // existing topics, to find its tasks and its missing internal topics. The group's last
+        // result is reused if neither the topology nor the topics have changed.
         let topology = self.agreed_topology(request)?;
         let is_unchanged = self.has_checked_topics && self.has_topology(&topology);
         let (configured, metadata_hash) = match self.configured() {
@@ -52,6 +56,7 @@ impl StreamsGroup {
             }
         };
 
+        // The reported tasks must exist. The task offsets say how much state the member has.
         check_tasks(request, &configured)?;
         let offsets = self.updated_offsets(request, &configured)?;
         Ok(Checked { replaced, topology, configured, metadata_hash, offsets })

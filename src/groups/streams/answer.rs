@@ -45,12 +45,15 @@ pub(super) fn answer(
     let member = group.member(&request.member_id)?;
     let has_tasks_changed = member.current.assigned != outcome.before.current.assigned;
     let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
+    // `outcome.before` is the member before this heartbeat, and `is_replaced` means that it has
+    // just taken over from an earlier static member.
     let serves_other_partitions =
         (has_tasks_changed || outcome.is_replaced) && member.profile.endpoint.is_some();
     if has_new_endpoint || serves_other_partitions {
         group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
     }
 
+    // The member is looked up again, because the change above needed the group mutably.
     let member = group.member(&request.member_id)?;
     let endpoint_epoch = group.volatile.endpoint_epoch;
     let mut response = StreamsGroupHeartbeatResponse {
@@ -153,6 +156,7 @@ fn statuses(
     if version < 1 {
         return statuses;
     }
+    // A client should have each of the tags by which the group's standby tasks are placed.
     let missing: Vec<&str> = inputs
         .settings
         .rack_aware_tags

@@ -127,10 +127,14 @@ fn by_partition(task: &TaskId) -> (i32, Arc<str>) {
 }
 
 impl Assignment {
-    /// An assignment without tasks, with the quotas, and with the tasks' previous locations.
+    /// Prepares an assignment in which no member has tasks yet. It has the members' quotas, for
+    /// active tasks and for all tasks, and each task's previous locations: the member on which it
+    /// was active, and the members with a copy of its state. Members are named by their position
+    /// in `spec.members`.
     fn new(spec: &Spec<'_>) -> Self {
         let members = spec.members.len();
         let active: usize = spec.subtopologies.values().map(task_count).sum();
+        // Only tasks with state have standbys.
         let stateful = spec.subtopologies.values().filter(|subtopology| subtopology.is_stateful);
         let total = active + stateful.map(task_count).sum::<usize>() * spec.standbys;
 
@@ -145,7 +149,7 @@ impl Assignment {
         let process_of: Vec<usize> =
             spec.members.iter().map(|member| ids[member.process_id]).collect();
         for (member, process) in process_of.iter().enumerate() {
-            // Each member begins with 0 tasks.
+            // A process keeps its members as pairs of (number of tasks, member), sorted by load.
             processes[*process].members.insert((0, member));
         }
 
@@ -284,6 +288,8 @@ impl Assignment {
     /// state and are below their quota, then on the least loaded processes.
     fn assign_standby(&mut self, mut tasks: Vec<TaskId>, standbys: usize) {
         let is_active = false;
+        // The order decides which tasks stay with their state before the quotas are full. Here it
+        // is by partition number and then by subtopology, highest first.
         tasks.sort_by_cached_key(|task| Reverse(by_partition(task)));
 
         // The tasks that still need standbys, each with their number.
@@ -298,6 +304,7 @@ impl Assignment {
             }
         }
 
+        // The remaining standbys go to the least loaded processes, in descending order of task id.
         unplaced.sort_unstable_by(|a, b| b.cmp(a));
         let mut by_load = self.by_load();
         for (task, standbys) in unplaced {

@@ -30,6 +30,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiErr
 
     let needs_member_id = true;
     sender(request).check(needs_member_id, request.rack_id.as_deref())?;
+    // Epoch 0 joins, -1 leaves, and -2 leaves temporarily, which only a static member can do.
     match request.member_epoch {
         0 => check_join(request)?,
         LEFT_TEMPORARILY if request.instance_id.is_none() => {

@@ -204,19 +204,23 @@ impl StreamsGroup {
         let request = &heartbeat.request;
         let checked = self.check(request, inputs)?;
 
-        // From here on the only possible error is a member with an unknown state.
+        // The checks are done, and the group is changed from here on. Only `reconcile` can still
+        // fail, for a member whose stored state is unknown to this release.
         let member_id: Arc<str> = request.member_id.as_str().into();
-        // If all members have left, a requested shutdown is over, and the application starts again.
+        // A member can ask all instances of the application to shut down. Once all have left, at
+        // least temporarily, the request is forgotten, so that the application can start again.
         if self.members.values().all(|member| member.current.epoch == LEFT_TEMPORARILY) {
             self.volatile.shutdown = None;
         }
         if let Some(old) = &checked.replaced {
-            // A static member has returned under a new id. A streams group has no further records to move.
+            // A static member has returned under a new id. The closure is for further records that
+            // a protocol must move to that id, and a streams group has none.
             self.replace(old, &member_id, step, |_, _| {});
         }
 
         let before = self.member_or_new(&member_id);
         let was_empty = self.members.is_empty();
+        // Store what the member reports about itself, which may call for a new assignment.
         let must_assign = self.update_profile(&before, heartbeat, step);
         if !self.has_topology(&checked.topology) {
             self.write_topology(checked.topology, &mut step.out.records);
@@ -233,9 +237,11 @@ impl StreamsGroup {
             step.set_timer(Timer::StreamsDelay(self.id.clone()), delay_ms);
         }
 
+        // If the assignment has to wait, `delay` is the reason, which the member is told.
         let delay = self.assign_if_due(inputs, step);
         self.reconcile(&member_id, owned(request).as_ref(), step)?;
         step.set_session_timer(&self.id, &member_id, inputs.settings.common.session_ms());
+        // Remember it if this member asks the whole application to shut down.
         self.note_shutdown(request);
 
         let outcome = Outcome { before: &before, is_replaced: checked.replaced.is_some(), delay };
@@ -283,6 +289,8 @@ impl StreamsGroup {
             Some(topology) if configured.problem.is_none() => topology.epoch,
             _ => -1,
         };
+        // The `Basis` is all that the epoch depends on besides members and topics: the validated
+        // topology, and the settings that the assignor uses.
         let configs = inputs.settings.configs();
         let basis = Basis { validated_topology_epoch, configs };
         self.volatile.configured = Some(configured);
@@ -321,6 +329,7 @@ impl StreamsGroup {
         let is_in_same_process = |other: &&Member| other.profile.process_id == *process_id;
         let process_members: Vec<&Current> =
             self.members.values().filter(is_in_same_process).map(|other| &other.current).collect();
+        // `None` if the task has no owner, and otherwise whether the owner is in this process.
         let owner = |task: &TaskId| self.owner(task).as_ref().map(is_in_same_process);
         let next = Reconciler {
             current: &member.current,
@@ -357,6 +366,7 @@ fn updated(earlier: &Profile, heartbeat: &StreamsHeartbeat) -> Profile {
         client_id: context.client_id.clone(),
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: match request.rebalance_timeout_ms {
+            // -1 means that the request omits the timeout.
             -1 => earlier.rebalance_timeout_ms,
             given => given,
         },

@@ -69,7 +69,7 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
 
     // Visit the subtopologies in passes, as Kafka does. When a topic gets its count, its readers
     // are visited again: later in this pass if they come after the writer, and otherwise in the
-    // next.
+    // next. `round` has the subtopologies that remain in this pass, and `next` those of the next.
     let mut round: BTreeSet<usize> = (0..subtopologies.len()).collect();
     let mut next = BTreeSet::new();
     let mut is_done = vec![false; subtopologies.len()];
@@ -80,6 +80,7 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
             if is_done[index] {
                 continue;
             }
+            // Skip a subtopology for now if the size of none of its inputs is known.
             let Some(most) = most_partitions(subtopology, image, &counts) else { continue };
             is_done[index] = true;
 
@@ -165,8 +166,9 @@ fn enforce_copartitioning(
                 continue;
             }
 
-            // User topics decide the count, else explicit counts, else the largest repartition
-            // topic.
+            // The required count is that of the user topics, which must all agree. Without user
+            // topics it is the explicit count, of which there must be only one. Without that
+            // either, it is the count of the largest repartition topic.
             let required = match (user_topics.values().next(), fixed_counts.first()) {
                 (Some(first), _) if user_topics.values().all(|count| count == first) => *first,
                 (Some(_), _) => return Err(differing_counts(&user_topics).into()),

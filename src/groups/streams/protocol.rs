@@ -202,6 +202,8 @@ impl Protocol for Streams {
                 group.epochs.group = value.epoch;
                 group.epochs.metadata_hash = value.metadata_hash;
 
+                // The basis is what the epoch was computed from, besides members and topics. A
+                // later heartbeat raises the epoch if it finds a different basis.
                 let configs = value
                     .last_assignment_configs
                     .iter()
@@ -210,6 +212,7 @@ impl Protocol for Streams {
                     .collect_map();
                 group.specific.basis =
                     Basis { validated_topology_epoch: value.validated_topology_epoch, configs };
+                // The whole record is kept, for the fields that only Kafka uses.
                 group.specific.stored = value;
                 group.changed_at = written;
             }

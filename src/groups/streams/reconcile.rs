@@ -67,12 +67,15 @@ impl Reconciler<'_> {
     /// If the member must first revoke tasks, it gets `epoch` and no new tasks. Otherwise it
     /// advances to the target's epoch, and gets the tasks that are free.
     fn next(&self, epoch: i32) -> Current {
+        // For each role, sort the tasks into those to keep (`assigned`), to revoke, and to add.
+        // `waits` is set if another member must first release a task of the target.
         let mut next = Next::default();
         self.plan_active(&mut next);
         self.plan_standby(&mut next);
         self.plan_warmup(&mut next);
         // Tasks whose state is on this member already change their role without being revoked.
         self.change_roles(&mut next);
+        // There is no revocation to wait for if the member reports that it has none of the tasks.
         let must_revoke = !next.revoking.is_empty() && self.may_have(&next.revoking);
         // A standby task that is to become active is kept until then, so that its state stays warm.
         self.keep_copies_until_promoted(&mut next, must_revoke);
