@@ -98,8 +98,9 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> Result<(), ErrorCode> {
-        // Check for an ending transaction before checking the producer: after epoch exhaustion it
-        // may already use its next id, which becomes valid only when all markers are written.
+        // Check for an ending transaction before checking the producer. If the producer's epochs
+        // have run out, it may already use its next producer id, which becomes valid only when all
+        // markers are written. It must then be told to retry, and not that its id is wrong.
         let is_ending =
             self.transactions.get(transactional_id).is_some_and(|last| last.status.is_preparing());
         if is_ending || self.must_wait_for_switch(transactional_id) {

@@ -51,6 +51,7 @@ pub(super) fn build_requests(
             without_leader += 1;
         }
 
+        // For a leader that was not busy, `asked` now has just the partitions that were moved above.
         for (leader, partitions) in &transaction.asked {
             if !busy_leaders.contains(leader) {
                 let marker = marker(image, transaction, coordinator_epoch, partitions);
@@ -113,6 +114,9 @@ const fn marker_outcome(code: ErrorCode) -> MarkerOutcome {
     }
 }
 
+/// Applies a leader's WriteTxnMarkers response. The caller has already moved the request's
+/// partitions back to `partitions`, the set of those that still need a marker.
+///
 /// Removes the partitions whose markers are written from the `ending` transactions, and returns
 /// their number. A partition that refuses its marker for good is removed too, and its transaction
 /// is marked as refused. After any other error the partition stays, to be tried again.

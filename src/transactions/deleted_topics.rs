@@ -99,7 +99,8 @@ impl TransactionMachine {
     /// topics of that name to which the transaction may have written.
     fn note_outcomes(&mut self, deleted_ids: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
         let mut outcomes = Vec::new();
-        // The receiver of the outcomes identifies this shard by any of its transactional ids.
+        // The callback `keep` stores the outcomes. It must know from which coordinator shard they
+        // come, and any transactional id of this shard tells it that.
         let mut any_id = None;
         for id in self.ongoing.iter().chain(&self.preparing) {
             let Some(transaction) = self.transactions.get(id) else { continue };

@@ -15,9 +15,9 @@ use vltava_protocol::types::Millis;
 const WAITING_MAX: usize = 64;
 
 impl TransactionMachine {
-    /// Holds back an AddPartitions request that comes early: it would be refused only because the markers
-    /// of the producer's last transaction are not written yet. Returns `None` then, and otherwise gives
-    /// the request back, to be decided at once.
+    /// Holds back an AddPartitions request that comes early, which means that it would be refused
+    /// only because the markers of the producer's last transaction are not written yet. Returns
+    /// `None` if the request is held. Every other request is given back, to be decided at once.
     pub(super) fn hold_early(
         &mut self,
         ticket: Ticket,
@@ -41,6 +41,7 @@ impl TransactionMachine {
             return Some(request);
         }
 
+        // If the markers are not written in time, this timer refuses the waiting requests.
         out.timers.push((Timer::Early(id.clone()), Some(wait.end)));
         self.early.entry(id.clone()).or_default().push((ticket, request));
         None
@@ -61,9 +62,10 @@ impl TransactionMachine {
             // Cancel the timer that would refuse the waiting requests.
             out.timers.push((Timer::Early(transactional_id.clone()), None));
             for (ticket, request) in waiting {
-                // The request must see the records that are already in this decision. Each has the
-                // whole state of its id, so it does no harm that the shard applies them again
-                // later.
+                // Records normally change the state in memory only after the whole decision is
+                // made. But this request must see that the last transaction is complete, so the
+                // records so far are applied now. Each has the whole state of its id, so it does no
+                // harm that the shard applies them again later.
                 for record in &out.records[applied..] {
                     // The offset, which is not known yet, is used only in log lines.
                     self.apply(0, now, record);

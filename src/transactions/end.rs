@@ -52,6 +52,10 @@ impl TransactionMachine {
     /// Handles EndTxn: writes the decision to commit or abort, unless the request is refused or
     /// repeats an earlier one. From transaction version 2 on, the reply has the producer's next
     /// epoch.
+    ///
+    /// First the transaction's state and the request give a verdict, by Kafka's rules. Then the
+    /// exceptions for deleted topics and for a switch are applied. Finally `prepare` writes the
+    /// decision.
     pub(super) fn end(
         &mut self,
         transactional_id: &str,
@@ -81,8 +85,9 @@ impl TransactionMachine {
 
         // Before transaction version 2, the reply has no producer id or epoch.
         let no_producer = (NO_PRODUCER_ID, NO_PRODUCER_EPOCH);
-        // Such a producer may abort a transaction that could never begin here, because its topic did
-        // not exist. That abort succeeds without any effect.
+        // A producer before version 2 may believe that it is in a transaction which never began
+        // here, because its topic did not exist (an *attempt*). Its abort succeeds without any
+        // effect, where it would otherwise get INVALID_TXN_STATE.
         let aborts_attempt =
             !bumps_epoch && !end.committed && self.is_attempt(transactional_id, current);
         let (status, has_begun) = match verdict {
@@ -114,6 +119,7 @@ impl TransactionMachine {
                 });
             }
             Verdict::Prepare(status) => {
+                // A real transaction is ending, so an earlier attempt no longer matters.
                 self.attempted.remove(transactional_id);
                 (status, true)
             }
@@ -126,9 +132,11 @@ impl TransactionMachine {
 
         let mut next = current.next(status, now);
         if !has_begun {
+            // The stored start time and partitions are not those of this empty transaction.
             next.started_ms = now;
             next.partitions.clear();
         }
+        // The stored version tells `prepare` whether to raise the epoch.
         next.client_version = if bumps_epoch { end.client_version } else { 0 };
         match self.prepare(transactional_id, next, end.fresh_id, now, out) {
             Ok(Prepared::NeedsProducerId) => TransactionReply::NeedsProducerId,
@@ -168,7 +176,8 @@ impl TransactionMachine {
     /// producer id and epoch for the producer's next transaction.
     ///
     /// From transaction version 2 on this raises the epoch. If the epochs are exhausted, the producer
-    /// goes on under `fresh_id`. Without one, nothing is written, and the caller must get one first.
+    /// goes on under the producer id `fresh_id`. If that is needed but is `None`, nothing is
+    /// written, and the caller must get a producer id first.
     fn prepare(
         &mut self,
         transactional_id: &str,
@@ -187,11 +196,14 @@ impl TransactionMachine {
             next.producer_epoch = next.producer_epoch.saturating_add(1);
         }
 
+        // The state that the id will have once its markers are written. The producer is told the
+        // id and the epoch of that state already now.
         let complete = complete(&next, now);
         self.write(transactional_id, &next, out)?;
         if next.partitions.is_empty() {
             self.write(transactional_id, &complete, out)?;
         } else {
+            // If the marker sender is busy, it gets the transaction with its next request instead.
             self.offer(transactional_id, &next, out);
         }
         Ok(Prepared::Producer((complete.producer_id, complete.producer_epoch)))
@@ -216,7 +228,8 @@ impl TransactionMachine {
                 next_check = now;
                 break;
             }
-            // A new producer id is fetched only if it turns out to be needed.
+            // The abort raises the epoch, to fence the producer. If the epochs are exhausted, that
+            // takes a new producer id. This is rare, so the first attempt passes none.
             match self.abort_as_server(&id, None, now, &mut out) {
                 Ok(Prepared::Producer(_)) => {
                     info!(transactional_id = &*id, "transaction timed out and is aborted");
@@ -323,17 +336,20 @@ fn decide_without_epoch_bump(current: &Transaction, end: &End) -> Verdict {
 /// the current epoch is about the current transaction, and one with the previous epoch is a retry.
 fn decide_with_epoch_bump(current: &Transaction, end: &End) -> Verdict {
     let (producer_id, producer_epoch) = end.producer;
-    // Check for an ending transaction before checking the producer: its next transaction may already use an epoch or an
-    // id that becomes valid only when all markers of the last one are written.
+    // Check for an ending transaction before checking the producer. The producer may already use
+    // its next epoch or id, which becomes valid only when all markers of the last transaction are
+    // written. It must then be told to retry, and not that it is fenced.
     if current.status.is_preparing() {
         return Verdict::Refused(ErrorCode::ConcurrentTransactions);
     }
 
-    // Detects a retry of an EndTxn that exhausted the epochs, so that the producer got a new id.
+    // A retry is recognized in one of two ways. Either the first EndTxn had the last usable epoch,
+    // `i16::MAX - 1`, so that the producer got a new id with epoch 0 (a *rotation*).
     let after_rotation = current.previous_producer_id == producer_id
         && producer_epoch == i16::MAX - 1
         && current.producer_epoch == 0;
-    // Only an end with transaction version 2 raises the epoch. Otherwise the previous epoch is another producer's.
+    // Or the first EndTxn has raised the epoch by one. Only an end with transaction version 2 does
+    // that. With an older version, the previous epoch belongs to a producer that has been fenced.
     let after_bump = current.client_version >= EPOCH_BUMP_VERSION
         && producer_epoch.checked_add(1) == Some(current.producer_epoch);
     let has_current_epoch = producer_epoch == current.producer_epoch;

@@ -56,6 +56,7 @@ impl TransactionMachine {
         if transactional_id.is_empty() {
             return TransactionReply::Init(Err(ErrorCode::InvalidRequest));
         }
+        // The id is too long for the key of a record.
         if !records::is_writable(transactional_id) {
             return TransactionReply::Init(Err(ErrorCode::UnknownServerError));
         }
@@ -70,6 +71,7 @@ impl TransactionMachine {
             (None, None) => return TransactionReply::NeedsProducerId,
         };
 
+        // The new state has no transaction, and so no partitions and no start time.
         let mut next = current.next(Status::Empty, now);
         next.timeout_ms = timeout_ms;
         next.partitions = Partitions::new();
@@ -77,19 +79,24 @@ impl TransactionMachine {
 
         // The other cluster of a link may have given out the same producer id. So a new producer gets a
         // fresh one in place of an id from before the link. A recovering producer keeps its id.
+        // `LINKED_PRODUCER_IDS` is where the ids of linked clusters begin.
         let is_from_before_link = current.producer_id < LINKED_PRODUCER_IDS
             && self.image.next_producer_id >= LINKED_PRODUCER_IDS;
         match next_producer(&current, expected) {
             Next::Refused(code) => return TransactionReply::Init(Err(code)),
+            // The previous producer has an open transaction. Abort it, and make this one retry.
             Next::Fence => return self.fence(transactional_id, fresh_id, now, out),
             Next::Epoch { epoch, last } if expected.is_some() || !is_from_before_link => {
                 next.producer_epoch = epoch;
                 next.last_producer_epoch = last;
             }
+            // A fresh producer id is needed: the old one is from before the link, or its epochs are
+            // exhausted (`Rotation`).
             Next::Epoch { .. } | Next::Rotation => {
                 let Some(fresh_id) = fresh_id else { return TransactionReply::NeedsProducerId };
                 next.producer_id = fresh_id;
                 next.producer_epoch = 0;
+                // The last epoch is kept to recognize a retry of a recovering producer's request.
                 let is_recovering = expected.is_some();
                 next.last_producer_epoch =
                     if is_recovering { current.producer_epoch } else { NO_PRODUCER_EPOCH };
@@ -122,9 +129,12 @@ impl TransactionMachine {
 
 /// Decides which epoch a producer gets. `expected` is its current id and epoch if it recovers from
 /// an error (KIP-360), and `None` for a new producer.
+///
+/// In the result, `last` is the epoch before the bump, by which a retry of a recovering producer's
+/// request is recognized later. A transactional id that is new here has `NO_PRODUCER_EPOCH`.
 fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
-    // Check for an ending transaction before checking the producer: it may already use an id that becomes valid only
-    // when all markers are written.
+    // Check for an ending transaction before checking the producer. The producer may already use
+    // its next id, which becomes valid only when all markers are written.
     if current.status.is_preparing() {
         return Next::Refused(ErrorCode::ConcurrentTransactions);
     }
@@ -140,6 +150,7 @@ fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
         return Next::Refused(ErrorCode::ProducerFenced);
     }
     if current.status == Status::Ongoing {
+        // The open transaction must be aborted first, which fences its producer.
         return Next::Fence;
     }
 

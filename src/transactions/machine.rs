@@ -129,6 +129,8 @@ impl TransactionMachine {
             self.ongoing.insert(id.clone());
         } else {
             self.ongoing.remove(&id);
+            // These two sets are only about open transactions: those that have timed out but need a
+            // fresh producer id for the abort, and those that have lost a deleted topic.
             self.needing_producer_id.remove(&id);
             self.incomplete.remove(&id);
         }
@@ -137,6 +139,7 @@ impl TransactionMachine {
             self.preparing.insert(id.clone());
         } else {
             self.preparing.remove(&id);
+            // `handed` has the ending transactions on which the marker sender works.
             self.handed.remove(&id);
         }
 
@@ -159,6 +162,7 @@ impl TransactionMachine {
     /// cluster, all ids without an unfinished transaction are removed.
     fn expire(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
+        // Ids whose last change is not later than this time expire.
         let unused_since = if switching::have_moved(&self.image) {
             Millis::MAX
         } else {
@@ -266,9 +270,11 @@ impl TransactionMachine {
             }
             TransactionRequest::MarkersWritten(written) => {
                 let reply = self.markers_written(&written, now, out);
+                // AddPartitions requests may have been held back until these markers were written.
                 self.decide_early(&written, now, out);
                 reply
             }
+            // The sender brings the fresh producer id for which the shard has asked.
             TransactionRequest::ProducerId(id) => self.abort_with_fresh_id(id, now, out),
 
             // A producer has tried to write to a topic that does not exist.
@@ -280,6 +286,7 @@ impl TransactionMachine {
                 self.import(&switch, &producers, now, out)
             }
 
+            // The shard's state, for metrics.
             TransactionRequest::Survey => TransactionReply::Survey(self.survey()),
         };
         out.replies.push((ticket, reply));

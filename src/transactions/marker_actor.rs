@@ -157,6 +157,7 @@ impl MarkerSender {
     /// Asks a shard (the coordinator of one partition of `__transaction_state`) for transactions that
     /// need markers, unless a request is in flight already. The shard answers once it has some.
     fn poll_shard(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
+        // A link is this actor's bookkeeping for one shard.
         let Some(link) = self.links.get_mut(&shard) else { return };
         let (partition, leader_epoch) = shard;
         // Do not poll a shard that has left this node. If it comes back, `link_shards` polls it again.
@@ -165,6 +166,8 @@ impl MarkerSender {
         }
         link.has_request = true;
 
+        // Limit the number of transactions whose markers are being written. Those that are held up,
+        // such as by a partition without a leader, do not count, so they cannot block the others.
         let under_way = link.under_way.lock().len();
         let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
@@ -184,8 +187,9 @@ impl MarkerSender {
         );
     }
 
-    /// Starts a delivery for the markers in a shard's answer, and then asks the shard again.
-    /// Markers that are already being written are skipped.
+    /// Starts a delivery for the transactions in a shard's answer, and then asks the shard again. A
+    /// delivery is a task that has their markers written. Transactions whose markers are already
+    /// being written are skipped.
     fn deliver_markers(
         &mut self,
         shard: ShardKey,
@@ -198,7 +202,8 @@ impl MarkerSender {
         }
         let Some(link) = self.links.get_mut(&shard) else { return };
         let Ok(TransactionReply::Markers { markers, needs_producer_id }) = answer else {
-            // The shard is loading, failing or moving. Its next incarnation does not know what this actor was given.
+            // The shard is loading, failing or moving. Ask again shortly, and then for all ending
+            // transactions, including those that were handed out before.
             link.has_polled = false;
             ctx.run_later(Duration::from_millis(100), move |sender, ctx| {
                 sender.poll_again(shard, ctx);
@@ -390,20 +395,25 @@ impl Delivery {
         loop {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
-            // Keep running while a marker is in flight, so that a restarted shard does not have it sent again.
+            // If this node no longer leads the shard, stop, but not while a request to a partition's
+            // leader is in flight. Otherwise a restarted shard could have the marker sent again.
             if self.is_done() || (!leads && self.leader_answers.is_empty()) {
                 return;
             }
 
+            // `without_leader` counts the transactions with a partition that has no leader.
             let without_leader = if leads { self.send_to_leaders() } else { 0 };
             rounds += 1;
+            // Warn once, after about half a minute.
             if rounds == LASTING_ROUNDS {
                 self.warn_of_delay(without_leader);
             }
 
             // Some transactions have no partitions to mark, and are complete at once.
             self.report_to_shard();
-            // Once the backoff is at its longest, an unanswered request counts as blocked too.
+            // Collect responses until the backoff has passed. Then count the transactions that are
+            // held up, which the actor leaves out of its limit for new work. Once the backoff is
+            // at its longest, those whose request is merely unanswered count as held up too.
             let is_longest = backoff.is_longest();
             self.await_answers(backoff.next_delay()).await;
             self.count_waiting(without_leader, is_longest);
@@ -519,15 +529,17 @@ impl Delivery {
         // A panic in the reporting task ends the actor, like any panic in a delivery.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
 
-        // The shard hands out no transaction twice, so this actor must repeat a report that has failed. But only a
-        // failed one: before transaction version 2, a repeated report would complete the producer's next transaction
-        // without its markers.
+        // `done` are the transactions in the report. The shard hands out no transaction twice, so
+        // this actor must repeat a report that has failed. It must not repeat any other: before
+        // transaction version 2, the producer's next transaction has the same epoch, and a repeated
+        // report would complete that transaction without its markers.
         let again = match answer {
             Ok(TransactionReply::NotCompleted(not_completed)) => not_completed,
             // The shard's mailbox was full, or too few replicas are in sync.
             Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => done,
             Ok(_) => return,
-            // The shard's successor will have all markers written again, which has no effect.
+            // The shard is gone. The shard that loads its log next will have all markers written
+            // again, which does no harm.
             Err(code) => {
                 tracing::debug!(?self.shard, ?code, "a shard went away before it recorded its completed transactions");
                 return;

@@ -43,6 +43,7 @@ impl TransactionMachine {
         // The sender also fetches producer ids, for aborts of transactions whose epochs are exhausted.
         let needs_id = !self.needing_producer_id.is_empty();
         if unassigned.is_empty() && !needs_id {
+            // There is no work. Keep the request's ticket, to answer it when there is some.
             self.sender = Some(ticket);
             return;
         }

@@ -39,6 +39,7 @@ pub(super) fn transaction(
     state: &Transaction,
     level: i16,
 ) -> Result<StoredRecord, EncodeError> {
+    // Only version 1 of the record has tagged fields.
     let is_tagged = level >= 1;
     let topics = state.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
         topic: topic.to_string(),
@@ -105,6 +106,7 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
         producer_epoch: value.producer_epoch,
+        // The record does not have this epoch, which is kept only in memory.
         last_producer_epoch: NO_PRODUCER_EPOCH,
         timeout_ms: value.transaction_timeout_ms,
         status,

@@ -80,7 +80,9 @@ impl TransactionMachine {
         now: Millis,
         out: &mut Decision<Self>,
     ) -> Result<(), ErrorCode> {
-        // Imports are valid only in this stage of the switch, which the shard may not have seen yet.
+        // Producers may be imported only in the stage `Opening`, when this cluster has all records
+        // and the switch cannot be taken back. This shard's metadata may not show that stage yet,
+        // so the error is retriable. A shard that gets no producers need not wait for it.
         if !producers.is_empty()
             && switches::in_stage(&self.image, switch, &[Stage::Opening]).is_none()
         {
@@ -89,10 +91,12 @@ impl TransactionMachine {
 
         for producer in producers {
             let Producer { name, timeout_ms, status, client_version, .. } = producer;
+            // Both are pairs of a producer id and an epoch. The former pair serves to recognize
+            // requests that the producer repeats here.
             let (producer_id, producer_epoch) = producer.current;
             let (previous_producer_id, last_producer_epoch) = producer.former;
-            // Only ids without an unfinished transaction are exported, and these are the states that
-            // may expire.
+            // Only ids without an unfinished transaction are exported. `may_expire` is true for
+            // exactly these states: Empty, CompleteCommit and CompleteAbort.
             let status = Status::from_id(*status)
                 .filter(|status| status.may_expire())
                 .ok_or(ErrorCode::InvalidRequest)?;
@@ -126,7 +130,8 @@ impl TransactionMachine {
             };
             let record = crate::records::transaction(name, &state, self.level);
             out.records.push(record.map_err(|_| ErrorCode::InvalidRequest)?);
-            // The record lacks the last epoch, which `apply` takes from the state in memory.
+            // The record has no field for `last_producer_epoch`. When it is applied, that epoch is
+            // taken from the state in memory, so the state is stored already now.
             self.transactions.insert(name.as_str().into(), state);
         }
         Ok(())
