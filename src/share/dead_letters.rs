@@ -129,6 +129,7 @@ async fn write(
     // not block the group for long.
     let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
 
+    // `next` is the offset of the first record, at or after `from`, that needs a dead letter.
     while let Some(DeadLetterRange { first: next, .. }) = letters.next(from) {
         let originals = read_originals(&context, &letters, next, &mut pauses).await;
         for attempt in 1.. {
@@ -176,8 +177,11 @@ async fn send(
         copied = &no_records;
     }
 
+    // The dead letters' timestamp decides when they expire. So it is this broker's time, unless its
+    // clock is far behind those of the other brokers.
     let now = context.partitions.deletions().stamp(&context.clock);
     let (records, next) = letters.batch(from..=originals.last, copied, now, queue.bytes_max);
+    // The number of records in the batch is needed only for the metrics.
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
 
@@ -214,6 +218,8 @@ async fn find_or_create_queue(
         return Err(ErrorCode::InvalidConfig);
     }
 
+    // The new topic must allow its use as a queue. It gets the source's encryption key, because
+    // keys and values of an encrypted topic are never copied into an unencrypted queue.
     let mut configs = Vec::new();
     let source = context.partitions.get(&letters.id);
     let key = source.and_then(|replica| replica.settings().log.encryption_key.clone());
@@ -277,25 +283,28 @@ async fn read_originals(
     from: Offset,
     pauses: &mut impl Iterator<Item = Duration>,
 ) -> Originals {
-    // A result without any originals, which covers the offsets up to `last`.
+    // A result without any originals, which covers the offsets up to `last`. The dead letters for
+    // these offsets then have only headers.
     let none_up_to =
         |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
     let copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
         .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
     let replica = match context.partitions.get(&letters.id) {
         Some(replica) if copies => replica,
+        // No copies are wanted, or the partition is no longer here. That goes for all the records.
         _ => return none_up_to(letters.given_up.last().map(|range| range.last)),
     };
 
     let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
     loop {
-        // The key is checked before and after the read, since it may arrive in between.
+        // A read fails if the broker does not have the topic's master key yet. The key may arrive
+        // during the read, so whether it is missing is checked both before and after.
         let lacked_key = awaits_master_key(&replica);
         if let Some(originals) = try_read_originals(context, &replica, letters, from).await {
             return originals;
         }
-        // While the topic's master key is missing, nobody can read the topic. So this wait delays
-        // nobody, and needs no limit.
+        // Wait for a missing master key without a limit. That delays nobody, because nobody can
+        // read the topic meanwhile.
         if replica.leads() && (lacked_key || awaits_master_key(&replica)) {
             tokio::time::sleep(BACKOFF.delay()).await;
             continue;
@@ -319,6 +328,8 @@ async fn read_originals(
             "dead letters are written without keys and values: the original records cannot be read"
         );
     }
+    // Give up on this range of records only. In a topic with masks, its dead letters get a header
+    // which says that the value is masked, so that they are not taken for tombstones.
     match letters.next(from) {
         Some(range) if is_masked => unmaskable(range),
         range => none_up_to(range.map(|range| range.last)),
@@ -348,10 +359,12 @@ async fn try_read_originals(
     from: Offset,
 ) -> Option<Originals> {
     let view = replica.view().await.ok()?;
+    // This copy is moved to a blocking thread below.
     let letters_to_collect = letters.clone();
     let end = view.high_watermark();
 
-    // Read from the object store if the records have left the disk, or were never on it.
+    // Read from the object store if the records have left the disk (tiered), or were never on it
+    // (diskless). The `false` means that the read is not `read_committed`.
     let remote_batches = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
             Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
@@ -370,6 +383,7 @@ async fn try_read_originals(
         let batches = match remote_batches {
             Some(batches) => batches,
             None => {
+                // With `true`, the first batch is read even if it is larger than `READ_BYTES`.
                 let read = view.read(from, READ_BYTES, true, end).ok()?;
                 // A log stays encrypted with its last master key if the setting is merely removed.
                 are_encrypted |=
@@ -382,13 +396,15 @@ async fn try_read_originals(
     let (batches, are_encrypted) = reading.await.ok()??;
 
     let batches = match (context.mask)(letters.id, batches).await {
-        // The records' key has a masked tag, and keys cannot be masked.
+        // The records' key has a masked tag, and keys cannot be masked. So nothing is copied, and
+        // the dead letters only get a header that says so.
         Err(ErrorCode::TopicAuthorizationFailed) => {
             return letters.next(from).map(unmaskable);
         }
         masked => masked.ok()?,
     };
 
+    // Pick the records that need a dead letter out of the batches, which may mean decompressing.
     let collecting = vltava_runtime::blocking::spawn_blocking(move || {
         collect(&batches, from, &letters_to_collect)
     });
@@ -408,12 +424,14 @@ fn collect(
     let mut size = 0;
     let mut seen = from;
     for batch in split(batches).flatten() {
+        // Decompress one record at a time. The argument limits the records' total size.
         let Ok(mut records) = batch.stream(i32::MAX as usize) else { break };
         while let Ok(Some(record)) = records.next_record() {
             if size > READ_BYTES {
                 return (originals, seen);
             }
-            // The first range of dead letters at or after this record. Without one, all are found.
+            // The first range of dead letters at or after this record. If there is none, all wanted
+            // records have been seen.
             let Some(next) = wanted.next(record.offset) else { return (originals, record.offset) };
             if next.first == record.offset && record.offset >= from {
                 size += record.size_in_bytes;

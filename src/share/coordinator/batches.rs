@@ -27,6 +27,7 @@ const NO_START: Offset = NONE as Offset;
 /// If two ranges overlap, the one with more deliveries wins, and then the one with the higher state. So it does not
 /// matter which of them is newer, or whether one is written twice.
 pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
+    // Cut off what lies before `start`, and drop the ranges of which nothing is left.
     let from = if start == NO_START { Offset::MIN } else { start };
     let mut waiting: Vec<Batch> = known
         .iter()

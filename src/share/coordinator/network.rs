@@ -152,6 +152,9 @@ impl Network {
     /// Sends the request to each partition's coordinator, and retries the partitions with a
     /// retriable error for up to [`RETRY_PERIOD`]. The response has all partitions, in the
     /// request's order.
+    ///
+    /// `R` is any of the requests about the state of share partitions. The bound `Lanes` selects
+    /// the queues in which that kind of request waits for other brokers.
     pub(super) async fn ask<R: ByPartition>(&self, request: R) -> R::Response
     where
         Self: Lanes<R>,
@@ -178,6 +181,7 @@ impl Network {
                 if !self.is_retriable(key, error_code) {
                     remaining.remove(&key);
                 }
+                // A retriable error is stored too: it is the answer if no later attempt succeeds.
                 results.insert(key, result);
             }
             if remaining.is_empty() || Instant::now() + backoff.delay() >= deadline {

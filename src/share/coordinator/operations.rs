@@ -35,8 +35,8 @@ struct Change {
 }
 
 impl ShareMachine {
-    /// Initializes a share partition's state, or replaces it. A state epoch below an earlier one is
-    /// fenced.
+    /// Initializes a share partition's state, or replaces it, by writing a snapshot without ranges.
+    /// The request is fenced if its state epoch is below the highest that was ever written.
     pub(super) fn initialize(
         &self,
         key: &SharePartition,
@@ -51,9 +51,11 @@ impl ShareMachine {
         require(!is_old, ErrorCode::FencedStateEpoch)?;
         self.require_topic(key)?;
 
-        // Without a start offset, the partition's leader chooses one, and no count is known yet.
+        // `complete_count` counts the finished records from the start offset on. If the request has
+        // no start offset, the partition's leader will choose one, and the count is not known yet.
         let has_start = request.start_offset != Offset::from(NONE);
         let state = Snapshot {
+            // The snapshot epoch counts the share partition's snapshots.
             snapshot_epoch: current
                 .map_or(0, |current| current.now.snapshot_epoch.saturating_add(1)),
             state_epoch: request.state_epoch,
@@ -78,11 +80,13 @@ impl ShareMachine {
         let leader_epoch = request.leader_epoch;
         require(key.partition >= 0, NEGATIVE_PARTITION)?;
         require(leader_epoch >= 0, NEGATIVE_LEADER_EPOCH)?;
+        // `UNKNOWN` is the refusal for a share partition whose state was never initialized.
         let current = self.states.get(key).ok_or(UNKNOWN)?;
         require(current.leader_epoch_max <= leader_epoch, ErrorCode::FencedLeaderEpoch)?;
         self.require_topic(key)?;
 
-        // Record a new leader's epoch, which fences the earlier leaders.
+        // Record a new leader's epoch, which fences the earlier leaders. The record changes nothing
+        // else: it repeats the start offset and the count, and has no ranges.
         if current.leader_epoch_max != leader_epoch {
             let Snapshot { start_offset, complete_count, .. } = current.now;
             let batches = Vec::new();
@@ -139,6 +143,8 @@ impl ShareMachine {
             count: batch.delivery_count,
         });
         let change = Change {
+            // A write leaves the stored leader epoch as it is. A new leader records its epoch when
+            // it reads the state.
             leader_epoch: stored.leader_epoch,
             start_offset: change.start_offset.max(stored.start_offset),
             complete_count,
@@ -217,7 +223,8 @@ impl ShareMachine {
                 leader_epoch,
                 start_offset,
                 complete_count,
-                // Merges the new ranges with each other only.
+                // An update has only the new ranges, merged with each other. They are merged with
+                // the stored ones when the record is applied.
                 batches: combine(&[], &batches, start_offset),
             };
             records::update(key, &update)

@@ -133,6 +133,7 @@ pub(super) fn parse(record: &StoredRecord) -> Result<Entry, DecodeError> {
                 ShareValue::ShareSnapshot(value) => {
                     Ok(Entry::Snapshot(share_partition, Some(read_snapshot(&value))))
                 }
+                // Not expected: the value was decoded as that of a snapshot.
                 ShareValue::ShareUpdate(_) => Ok(Entry::Unknown),
             }
         }

@@ -75,6 +75,7 @@ impl Machine {
         let types: Vec<AckType> =
             batch.types.iter().map(|code| AckType::from_code(*code)).collect::<Result<_, _>>()?;
 
+        // The range must not be empty, and must have either one type, or one for each record.
         let records = Span::new(batch.first, batch.last);
         let last_index = batch
             .last
@@ -89,7 +90,8 @@ impl Machine {
         if records.last < self.start {
             return Ok(());
         }
-        // The member cannot hold a record that is not in flight.
+        // The member cannot hold a record that is not in flight. The error depends on whether no
+        // record at all is in flight, or the range reaches beyond those that are.
         if self.runs.is_empty() {
             return Err(ErrorCode::InvalidRecordState);
         }
@@ -99,6 +101,7 @@ impl Machine {
 
         // Skips records before the share partition's start offset: they are done already.
         let held = records.intersect(Span::new(self.start, records.last));
+        // Apply the acknowledgements piece by piece: each piece lies in one run, and has one type.
         for (part, run) in self.cloned_runs(held) {
             for (part, ack_type) in split_by_type(part, &types, records.first) {
                 changes.extend(self.apply(member, part, &run, ack_type, now, settings)?);
@@ -130,6 +133,7 @@ impl Machine {
 
         let outcome = match ack_type {
             AckType::Accept => Outcome::Acknowledged,
+            // Released records become available again, unless they have reached the delivery limit.
             AckType::Release => released(run, settings),
             // `Archiving` records are first written to the dead-letter queue. `Archived` ones are never
             // delivered again.
@@ -142,7 +146,8 @@ impl Machine {
             }
         };
 
-        // The records keep their lock until the outcome is stored, so that it can be rolled back.
+        // The records keep their lock until the share coordinator has stored the outcome, so that
+        // the acknowledgement can be rolled back if that write fails.
         self.runs.set(records, State::Settling(lock.clone(), outcome), run.deliveries);
         Ok(Some(change(records, outcome, run.deliveries)))
     }

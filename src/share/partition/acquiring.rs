@@ -61,9 +61,12 @@ impl Machine {
         settings: &DeliverySettings,
     ) -> Vec<AcquiredRecords> {
         let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
+        // The limit of records in flight may reduce how many records the member can get (`wanted`),
+        // and up to which offset (`last`).
         let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
         let first = head.base.max(self.start);
-        // Records before the first fetched batch were removed by compaction.
+        // The read began at `order.from`. Any records from there to the first fetched batch were
+        // removed by compaction, and can never be delivered.
         self.skip_missing(order.from, head.base);
 
         // First the records that are in flight already.
@@ -72,8 +75,9 @@ impl Machine {
         let in_flight = Span::new(first, last.min(self.next - 1));
         self.take_available(in_flight, &mut acquisition);
 
-        // Leaving the last batch ends the acquisition if the member has enough, or has got records that
-        // were delivered often. Otherwise go on with new records.
+        // Whether the acquisition is over is decided on each move to another batch, so move to the
+        // placeholder `NOTHING`. It is over if the member has enough, or has got records that were
+        // delivered often, which are not mixed with others. Otherwise go on with new records.
         let was_delivered_often = false;
         acquisition.enter_batch(NOTHING, was_delivered_often);
         if !acquisition.is_over && self.next <= last {
@@ -150,7 +154,8 @@ impl Machine {
             containing.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
         };
 
-        // Split into ranges of about the member's batch size, at batch boundaries of the log.
+        // Add the records as ranges of about the member's batch size, which end where batches of
+        // the log end. With a strict limit they form a single range.
         let batch_size = i64::try_from(order.batch_size).unwrap_or(i64::MAX);
         let mut begin = first;
         if !order.is_strict {
@@ -165,8 +170,8 @@ impl Machine {
         Span::new(first, last)
     }
 
-    /// Goes through the available records of `within` until the acquisition is over. Its rule
-    /// decides whether each is delivered, archived, delayed or left for later.
+    /// Goes through the available records of `within` until the acquisition is over. The
+    /// acquisition's rule decides whether each is delivered, archived, delayed or left for later.
     pub(super) fn take_available(&mut self, within: Span, acquisition: &mut Acquisition<'_>) {
         let mut from = within.first;
         while !acquisition.is_over
@@ -175,8 +180,12 @@ impl Machine {
         {
             let records = records.intersect(within);
             let run = run.clone();
+            // This run belongs to another batch than the last one. Moving on to it ends the
+            // acquisition if the member has enough, or if records that were delivered often would
+            // be mixed with those of another batch.
             if run.batch != acquisition.portion.batch {
-                // The first batch is acquired in any case, so it is not searched for often-delivered records.
+                // A member that has nothing yet gets this batch in any case, so then there is no
+                // need to search it for records that were delivered often.
                 let is_often = acquisition.taken > 0
                     && self.was_delivered_often(run.batch.intersect(within), acquisition.settings);
                 acquisition.enter_batch(run.batch, is_often);
@@ -260,6 +269,10 @@ impl<'a> Acquisition<'a> {
 
     /// Acquires as many of `records`, from their start, as the limits allow. They all belong to `run`.
     /// Returns the acquired range, or `None` if no record may be acquired.
+    ///
+    /// `self.taken` counts all records that this acquisition has taken. `self.portion` counts those
+    /// from the current batch, and has the limit for that batch. Sets `self.is_over` when a limit is
+    /// reached.
     fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
 
@@ -274,7 +287,8 @@ impl<'a> Acquisition<'a> {
             count = count.min(max - self.portion.taken);
         }
 
-        // At its last delivery a record comes alone.
+        // At its last delivery a record comes alone: it is taken only if nothing else was taken
+        // from this batch. That does not apply if the delivery limit is 2 or less.
         let is_last_delivery = deliveries_max > 2 && run.deliveries >= deliveries_max - 1;
         if is_last_delivery {
             count = count.min(1 - self.portion.taken);

@@ -50,7 +50,8 @@ impl Choice {
                     continue;
                 };
 
-                // Records that cannot be delivered here still block later ones with their key.
+                // Only the oldest unfinished record of a key may be delivered. The key is noted even
+                // if this record cannot be delivered now, because it still blocks later ones.
                 let is_first_of_key = match fact.key {
                     Some(key) => busy_keys.insert(key),
                     None => true,
@@ -59,6 +60,8 @@ impl Choice {
                     continue;
                 }
                 if fact.due > now {
+                    // The time is rounded up, so that records that are due nearly together wake a
+                    // member only once.
                     verdicts.push((offset, Verdict::Later(pause_end(fact.due))));
                 } else if is_first_of_key {
                     candidates.push((Reverse(fact.priority), offset));
@@ -66,7 +69,7 @@ impl Choice {
             }
         }
 
-        // Deliver the oldest candidates of the highest priority.
+        // Deliver the oldest candidates of the highest priority. Records without a verdict wait.
         candidates.sort_unstable();
         let highest = candidates.first().map(|(priority, _)| *priority);
         let chosen = candidates

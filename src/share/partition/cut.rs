@@ -82,6 +82,7 @@ pub(super) async fn rewind(
 
     let response = node.persister.initialize(request).await;
     let result = response.results.first().and_then(|topic| topic.partitions.first());
+    // On failure, return the share coordinator's error in the form that members understand.
     result_for_members(
         result.map_or(ErrorCode::UnknownServerError.code(), |result| result.error_code),
     )?;

@@ -215,13 +215,14 @@ impl SharePartition {
         order: &AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let (mut state, now, settings) = self.lock_state();
+        // Deliver nothing if another leader, or a new state, may have replaced this share partition.
         if self.is_over() {
             return Vec::new();
         }
 
         let SharedState { machine, facts: all_facts, .. } = &mut *state;
         all_facts.add(facts);
-        // Nobody gets the records of aborted transactions, whatever is in them.
+        // Nobody gets the records of aborted transactions, so their batches are noted as empty.
         let aborted = fetched.iter().filter(|batch| batch.is_aborted);
         all_facts.add(aborted.map(|batch| BatchFacts::nothing(Span::new(batch.base, batch.last))));
 

@@ -58,7 +58,8 @@ impl DeadLetters {
         let (from, last) = offsets.into_inner();
         let mut batch = BatchBuilder::new();
         let mut next = from;
-        // Each turn handles only the first record of the range `records`.
+        // `self.next` returns the first range of records at or after an offset that need dead
+        // letters. Each turn of the loop handles only the first record of that range.
         while let Some(records) = self.next(next).filter(|records| records.first <= last) {
             let texts = self.headers(&records);
             let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();

@@ -61,7 +61,8 @@ impl Machine {
                 return Err(ErrorCode::UnknownServerError);
             }
 
-            // Records missing from the stored state were acquired under a former leader, with an unknown outcome.
+            // Records in a gap between stored ranges were acquired under a former leader, but no
+            // outcome was stored. They are delivered again.
             let unknown = Span::new(machine.next, records.first - 1);
             if !unknown.is_empty() {
                 machine.push(unknown, State::Available, 0);

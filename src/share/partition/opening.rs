@@ -37,7 +37,8 @@ const COMMIT_WAIT: Duration = Duration::from_secs(5);
 /// Opens the share partition of `group` for the leader of `leader_epoch`.
 ///
 /// `former` is its previous instance on this broker, which continues if its state is still current.
-/// Otherwise the state is read from the share coordinator, and rewound if the log has lost records.
+/// Otherwise the state is read from the share coordinator. If that state covers records that the
+/// log has lost, it is *rewound*: cut back, so that new records at those offsets are delivered.
 pub(super) async fn open(
     node: &Arc<Dependencies>,
     group: &str,
@@ -47,6 +48,7 @@ pub(super) async fn open(
 ) -> Result<Arc<SharePartition>, ErrorCode> {
     if let Some(former) = former.filter(|former| !former.has_ended()) {
         // After an unclean election the share coordinator must learn of this leader, by a read.
+        // `read_in` is the leader epoch in which `former` has last read the state.
         let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
             && replica.is_unclean(leader_epoch);
         if !must_read && may_continue(&former, leader_epoch).await? {
@@ -57,6 +59,10 @@ pub(super) async fn open(
     }
 
     // Read the state. If it covers records that the log has lost, rewind it.
+    //
+    // After an unclean election this leader may already have written new records at the lost
+    // offsets, so the log's end does not reveal the loss. Instead, find out whether the stored state
+    // is older than this leader. If so, it cannot rightly cover any record of this leader.
     let old_state_epoch =
         state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
     let mut stored = read(node, group, &replica, leader_epoch).await?;
@@ -68,6 +74,7 @@ pub(super) async fn open(
     }
 
     let start = match stored.start_offset {
+        // The group has never read this partition.
         UNDECIDED => initial_start_offset(node, group, &replica, leader_epoch).await?,
         start => start,
     };
@@ -78,6 +85,7 @@ pub(super) async fn open(
             let batches = in_brackets(batches);
             tracing::error!(%group, partition = %replica.name, start, %batches, "the stored state of a share partition is inconsistent");
         })?;
+    // What the share coordinator knows now, to tell later whether there is progress to write.
     let progress = Stored { start: stored.start_offset, done: machine.done() };
     // Retention may have deleted records that the group has not finished.
     machine.forget_before(view.log_start_offset());
@@ -91,6 +99,7 @@ pub(super) async fn open(
         node: node.clone(),
         settings,
         state: SharedState::new(machine, Writes::new(progress)),
+        // The requests that wait for records, and the signal that wakes the task that expires locks.
         line: Default::default(),
         sooner: Default::default(),
         valid_in: leader_epoch.into(),
@@ -116,7 +125,8 @@ async fn may_continue(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
 ) -> Result<bool, ErrorCode> {
-    // Each leader change begins a new epoch, so there was no other leader between two consecutive epochs.
+    // `valid_in` is the leader epoch in which `former` delivers records. Each leader change begins a
+    // new epoch, so there was no other leader between two consecutive epochs.
     if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
         return Ok(true);
     }
@@ -125,7 +135,8 @@ async fn may_continue(
         let state = former.state.lock();
         (state.writes.stored, state.machine.next)
     };
-    // All records that `former` has delivered must lie within its last epoch, or before.
+    // `former` has delivered the records before `next`. The log must still have them all, which it
+    // does if they lie before the end of the last leader epoch in which `former` delivered.
     let end = former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, end)| end);
     if next > end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
         // Another leader has truncated the log, and may have written other records at those offsets.
@@ -133,17 +144,20 @@ async fn may_continue(
     }
 
     let summary = read_summary(&former.node, &former.group, &former.replica, leader_epoch).await?;
-    // The coordinator's start offset must be the one that this broker has stored, or that of a write
-    // in flight. A group that was deleted and created again has another one.
+    // The coordinator's start offset must be one that this broker has stored, before or during the
+    // read of the summary. It may be higher if `former` has unfinished work, such as a write in
+    // flight. A group that was deleted and created again has another start offset.
     let stored_after = former.state.lock().writes.stored;
     let has_same_start = (stored_before.start..=stored_after.start).contains(&summary.start_offset)
         || (former.is_busy() && summary.start_offset >= stored_before.start);
+    // A later leader has read the state since `former` did.
     let is_fenced = summary.leader_epoch > former.read_in.load(Ordering::Acquire);
     if !has_same_start || is_fenced || summary.state_epoch != former.state_epoch {
         return Ok(false);
     }
 
-    // If epochs lie in between, their leaders could still read the state, so fence them.
+    // If epochs lie in between, one of their leaders that is cut off could still read the state, and
+    // so fence this broker. Reading the state now fences those leaders instead.
     let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
@@ -233,7 +247,8 @@ async fn initial_start_offset(
         OffsetReset::Since(span) => Some(node.clock.now().saturating_sub(span)),
     };
 
-    // Waits for the high watermark: otherwise members would get records that are older than the group.
+    // A new leader's high watermark may lag behind what is committed. Wait until it has caught up,
+    // or members would get records that are older than the group.
     until_committed_is_known(replica, leader_epoch).await?;
     let end = view.high_watermark();
     let Some(since) = since else { return Ok(end) };
@@ -296,6 +311,7 @@ async fn read(
         .ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(result.error_code)?;
     // The leadership may have moved during the read, without the share coordinator knowing it yet.
+    // With these arguments, `check_reader` returns the current leader epoch only if this broker leads.
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

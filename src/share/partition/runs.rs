@@ -324,7 +324,9 @@ impl Runs {
     /// Panics if the runs do not fill `span`, or if an index differs from them.
     #[cfg(test)]
     pub(super) fn assert_invariants(&self, span: Span) {
-        // Build the indexes again from the runs, and compare them at the end.
+        // Build the indexes again from the runs, and compare them at the end. They have the first
+        // offsets of the available runs, of those with a lock or a delay (by the time at which it
+        // ends), and of those that each member holds. `complete` counts the finished records.
         let mut next = span.first;
         let mut available = BTreeSet::new();
         let mut ending = BTreeSet::new();

@@ -62,6 +62,7 @@ impl Machine {
                 .map(|(part, run)| (part, run.deliveries))
                 .collect();
             for (part, deliveries) in parts {
+                // The time is rounded up, so that records that are due nearly together share a run.
                 let until = pause_end(now.saturating_add(settings.pause(deliveries)));
                 self.runs.set(part, State::Delayed(until), deliveries);
             }

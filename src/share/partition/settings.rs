@@ -103,6 +103,7 @@ impl LiveSettings {
         let config = node.config.load_full();
         let image = node.image.load();
         let overrides = image.configs.get(ResourceType::GROUP, group);
+        // Dead letters need a writer on this node, and a queue in the group's settings.
         let has_dead_letters = node.letters.is_some() && has_queue(&image, overrides);
 
         let mut cached = self.0.lock();

@@ -205,6 +205,7 @@ impl SharePartition {
         let partition = PartitionData {
             partition: self.replica.id.partition,
             state_epoch: self.state_epoch,
+            // The share coordinator knows this leader by the epoch in which it has read the state.
             leader_epoch: self.read_in.load(Ordering::Acquire),
             start_offset: machine.start,
             delivery_complete_count: i32::try_from(machine.runs.complete()).unwrap_or(i32::MAX),
@@ -240,11 +241,13 @@ impl SharePartition {
 
         let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
+        // Where the next fetch would begin, to see afterwards whether records have become available.
         let before = state.machine.next_fetch_offset(&settings);
         let mut replies = Vec::new();
         for Write { mut changes, reply } in writes {
             match (reply, result) {
-                // A member's acknowledgement.
+                // A member's acknowledgement, which `stored` makes final or rolls back. Records that
+                // it gives up may now need dead letters.
                 (Some(reply), _) => {
                     let letters = state.machine.stored(&changes, result.is_ok());
                     if result.is_ok() {
@@ -266,8 +269,10 @@ impl SharePartition {
         if result.is_ok() {
             state.writes.stored = stored;
         } else {
+            // Try again after a delay, with the changes that are now in `missed`.
             self.write_later(&mut state);
         }
+        // Locks and delays may have changed, and so may the time at which the next one ends.
         self.schedule_expiry(&mut state);
         self.wake_if_available(before, &state, &settings);
         drop(state);
