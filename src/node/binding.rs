@@ -74,7 +74,9 @@ pub(super) fn bind_one(
     open(listener, config, ListenerSecurity::load(config, &listener.name), &balancers, transport)
 }
 
-/// Binds the socket of `listener`. Fails first if its `security` could not be loaded.
+/// Binds the socket of `listener`. `security` is the result of loading the listener's security
+/// settings: if that has failed, nothing is bound. `balancers` are the address ranges of the
+/// trusted load balancers.
 fn open(
     listener: &Listener,
     config: &Config,
@@ -94,10 +96,12 @@ fn open(
     let balancers = if is_proxied { balancers.into() } else { Arc::default() };
 
     let socket = match transport {
+        // `Offered` changes only how a node connects to others. It still listens on TCP.
         Transport::Tcp | Transport::Offered(_) => bind_host(&listener.host, listener.port, config)
             .and_then(|socket| {
                 let backlog = backlog(config);
-                // A port that the system chooses listens at once. Others wait for their listener.
+                // A port that the system chooses listens at once, as in Kafka. Any other refuses
+                // connections until its listener starts.
                 if listener.port == 0 {
                     socket.listen(backlog)?;
                 }

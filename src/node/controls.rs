@@ -62,7 +62,8 @@ impl Controls {
     pub async fn expire_clients(&self) -> Outcome {
         let groups = &self.0.context.groups;
         let transactions = &self.0.context.transactions;
-        // Some shards have not started yet.
+        // This node should run a coordinator shard for each partition that it leads in these two
+        // topics. If the numbers differ, some shards have not started yet.
         if groups.led().len() != self.led_count(OFFSETS_TOPIC)
             || transactions.led().len() != self.led_count(TRANSACTION_TOPIC)
         {
@@ -75,7 +76,8 @@ impl Controls {
             let Ok(GroupReply::List(listed)) = reply else { return Ok(false) };
             is_done &= listed.error_code == ErrorCode::None.code();
             for group in listed.groups {
-                // A group without members gives an error, and needs nothing more.
+                // Only `Ok(false)` asks for another try. A group without members gives an error,
+                // and needs nothing more.
                 is_done &= self.expire_group(&group.group_id).await != Ok(false);
             }
         }
@@ -88,6 +90,7 @@ impl Controls {
                 .iter()
                 .filter(|transaction| transaction.transaction_state == Status::Ongoing.name())
             {
+                // `Ok(true)` is the result if the transaction has ended by itself meanwhile.
                 is_done &= self.abort(&transaction.transactional_id, Ok(true)).await?;
             }
         }

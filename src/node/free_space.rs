@@ -40,7 +40,8 @@ enum Volumes {
 impl Check {
     /// Checks the volumes at intervals, once the broker runs, and stops or releases its producers.
     pub(crate) async fn run(mut self) {
-        // Cannot fail while the node runs: it owns the sender.
+        // Wait until the broker's state is `Running`. That cannot fail while the node exists,
+        // because the node owns the channel's sender.
         let _ = self.standing.wait_for(|(state, _)| *state == State::Running).await;
         let mut last_low = Instant::now();
 
@@ -62,7 +63,8 @@ impl Check {
                         );
                     }
                 }
-                // While a broker does not answer, stopped producers stay stopped for a while.
+                // A broker does not answer, and its volume may be the one that was low. So stopped
+                // producers stay stopped for a while.
                 Volumes::Unknown if last_low.elapsed() < UNKNOWN_MAX => {}
                 Volumes::Enough | Volumes::Unknown => {
                     if self.quotas.stop_producers(false) {
@@ -76,6 +78,7 @@ impl Check {
 
     /// Asks each live broker for the space of its log directories, until one is low.
     async fn check_volumes(&self) -> Volumes {
+        // With an empty list of topics, the answer has only the directories, and no partitions.
         let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
         let image = self.peers.image.load_full();
         let brokers: Vec<NodeId> = image.cluster.alive_brokers().map(|broker| broker.id).collect();

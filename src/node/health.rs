@@ -86,7 +86,8 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
                 Some("the broker is registering, or reading the metadata".to_owned())
             }
             State::Running if image.cluster.is_alive(node_id) => {
-                // A running broker is not ready while its own replicas are out of sync.
+                // A running broker is not ready while its own replicas are out of sync. `lagging`
+                // makes an exception for encrypted topics whose master key is missing.
                 let lacks_key = |id| {
                     parts
                         .table
@@ -109,6 +110,7 @@ pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
         causes.push("the controller is not a voter yet".to_owned());
     }
 
+    // Add the node's other problems that affect readiness.
     causes.extend(problems::unready(&parts.context).into_iter().map(|problem| problem.text));
     causes
 }
@@ -130,6 +132,8 @@ pub(super) fn lagging(
                 && !state.is_in_sync(node_id)
                 && !state.adding_replicas.contains(&node_id);
             let id = TopicIdPartition { topic_id: topic.id, partition };
+            // A replica *yields* when it cannot serve, and has itself taken out of the in-sync set.
+            // If all followers do, and this node lacks the key, the others probably lack it too.
             if lags && !(all_yield(state) && lacks_key(id)) {
                 count += 1;
                 if count <= NAMED_MAX {

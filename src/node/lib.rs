@@ -176,9 +176,13 @@ async fn start_and_serve(
     ready: Box<dyn FnOnce(&Running)>,
     notifier: Rc<Notifier>,
 ) -> Result<(), Error> {
+    // Settings of the whole process. A write beyond `ulimit -f` must fail instead of ending the
+    // process, and SIGQUIT must log the actors' state instead of ending it.
     survive_large_files();
     let quit = quit_signal();
+    // Load from disk which credentials other services have refused in the node's earlier runs.
     vltava_network::dependency::remember_refusals(config.originals());
+    // Resolve this machine's name now, while nothing else has to wait for the resolver.
     wiring::listeners::look_up_host_name(&config);
     let environment = Environment::default();
     let mut signals = StopSignals::default();
@@ -201,11 +205,14 @@ async fn start_and_serve(
     let node_id = parts.config.node_id();
     let log_dirs = in_brackets(parts.config.log_dirs().iter().map(|dir| dir.display()));
     tracing::info!(version, cluster_id = parts.cluster_id, node_id, %log_dirs, "starting");
+    // Warn of replication factors that a single node cannot satisfy.
     warn_of_factors(&parts.config);
 
     // Start the supervision tree. `end` tells when its root has ended, and why.
     let (ended, mut end) = oneshot::channel();
     let root = tree::build(&parts).on_end(move |end| drop(ended.send(end))).start();
+    // Three tasks run outside of the tree. They pass questions about refused credentials to the
+    // active controller, answer SIGQUIT, and send keep-alives to the service manager.
     task::spawn(refusals::attend(parts.clone()));
     task::spawn(report_on_quit(quit, parts.status.clone()));
     task::spawn(notify::attend(notifier.clone(), parts.clone(), root.clone()));
@@ -221,15 +228,17 @@ async fn start_and_serve(
             tracing::info!(addresses = %in_brackets(addresses), "serving");
             notifier.serving(&running.addresses);
             ready(&running);
-            // The listeners accept on this thread, so it must not block any more. Its startup work on the directories
-            // is done.
+            // The listeners accept on this thread, so it must not block any more. Its startup work on
+            // the directories is done, so mark it as a thread that must not wait for a disk.
             vltava_runtime::blocking::set_serving(true);
         }
+        // The supervision tree has ended by itself.
         end = &mut end => return finish(&parts, end.ok()),
         () = signals.next() => {
             notifier.stopping();
             return shut_down(&parts, &root, end).await;
         }
+        // Log directories have failed, or the broker's registration has.
         why = directories::lost(&parts) => return give_up(&parts, &root, end, why).await,
     }
 
@@ -311,6 +320,7 @@ async fn shut_down(
     };
     tokio::join!(redirecting, succeeding);
 
+    // Record the end of this process in the event history, and save that.
     history::close(parts, None).await;
     root.do_send(Stop);
     finish(parts, end.await.ok())

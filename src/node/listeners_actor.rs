@@ -131,6 +131,8 @@ async fn reload_security(
         let old = current.load_full();
         let loaded = spawn_blocking(move || {
             let newer = ListenerSecurity::load(&settings, &listener)?;
+            // Refuse a certificate for other names, unless the settings allow that, and any change
+            // after which nodes could not connect to each other.
             old.check_change(&newer).map(|()| newer)
         })
         .await;
@@ -156,6 +158,7 @@ async fn reload_security(
         }
     }
 
+    // A listener for nodes has kept its old settings, so the connections to other nodes keep theirs.
     if node_listener_refused {
         return;
     }
@@ -196,7 +199,8 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<ControllerTls
         // `rehearsal` tests the files before they are used for connections to controllers. It must
         // see each change of them, as the listeners do.
         let rehearsed = rehearsal.reload();
-        // Connections to other nodes are updated together with the listeners, as in `reload_security`.
+        // If a listener for nodes has refused the new files, the connections to other nodes keep the
+        // old ones too. Otherwise this node would present a certificate that it refuses itself.
         if !node_listener_refused {
             log_reload("brokers", parts.routes.brokers.security.reload());
             log_reload(

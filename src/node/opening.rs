@@ -121,6 +121,7 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
             _ => cluster_id = Some(id),
         }
 
+        // A directory without an id counts as zero, and several may be without one.
         let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
         if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
             return Err(Error::Config(format!(

@@ -125,9 +125,11 @@ impl NodeParts {
             http,
         } = Loaded::load(&config, dependencies);
 
-        // The first mistake in this order ends the start.
+        // Each loaded value is a result of its own, so that `config check` can name all mistakes at
+        // once. Here the first mistake, in this order, ends the start.
         let logs = Arc::new(logs.with_master_keys(keys?));
         let tables = tables?;
+        // `archive` is the object store of tiered storage, if one is configured.
         let remote = archive?
             .zip(remote_metadata?)
             .map(|((store, warnings), settings)| {
@@ -152,6 +154,8 @@ impl NodeParts {
         all_threads.long(&config, &context.long);
         let group_threads = all_threads.groups(&config);
 
+        // Remove the marks of the last clean stop. That comes last, when nothing can keep the node
+        // from starting any more.
         logs.begin();
         Ok(Self {
             status: StatusTree::new("node", clock.clone()),
@@ -165,6 +169,7 @@ impl NodeParts {
             image: context.image.clone(),
             table: context.partitions.clone(),
             quorum: context.quorum.clone(),
+            // The broker's state and its epoch, which it gets when it registers.
             standing: Arc::new(watch::Sender::new((State::NotRunning, -1))),
             admission: Arc::default(),
             lost: watch::Sender::new(None),

@@ -55,7 +55,8 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     } = Loaded::load(config, dependencies);
 
     // An HTTP listener that others can reach may need logins, which depends on the address that it
-    // would get.
+    // would get. `gate` says whether the console asks for a login. For the schema registry,
+    // `users_of` is the broker listener whose users may log in, if there is one.
     let Http { agent, console, registry } = http;
     let console =
         console.and_then(|loaded| match loaded.zip(resolve_endpoint(config.console_listener())) {
@@ -73,7 +74,8 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         }
     });
 
-    // Collect the master keys that cannot be had, and the warnings about tiered storage.
+    // Collect the problems of the master keys that are stored encrypted (wrapped) and cannot be
+    // had, and the warnings about tiered storage.
     let wrapped = keys.iter().flat_map(MasterKeys::wrapped);
     let missing_keys = wrapped.filter_map(|key| key.problem_line()).collect();
     let store_warnings = archive.iter().flatten().flat_map(|(_, warnings)| warnings);
@@ -94,7 +96,8 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
 
-    // LDAP settings that cannot be read are reported by the check of the listeners.
+    // If an LDAP directory is configured, try a search in it, and keep the error. LDAP settings that
+    // cannot be read are reported by the check of the listeners.
     let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
     let directory = if has_directory && let Ok(directory) = ldap_directory(config) {
         wait_for(directory.try_search()).err()

@@ -73,13 +73,15 @@ async fn run(parts: Arc<NodeParts>) {
         let peers = peers(&parts);
         if peers != asked_peers || answers.is_empty() || Instant::now() >= ask_at {
             let fresh = ask(&parts, &pools, &peers).await;
-            // A node that is cut off keeps the last answers. Once any peer tells its time, they are
-            // dropped, so that nodes that are gone cannot outvote it.
+            // A node that is cut off keeps the last answers. Once any peer tells its time, the old
+            // answers are dropped, so that nodes that are gone cannot outvote that peer. An answer
+            // is `None` if the peer runs Kafka or an earlier release, and so tells no time.
             let has_time = fresh.values().any(Option::is_some);
             answers.retain(|id, _| !has_time && peers.contains_key(id));
             answers.extend(fresh);
 
-            // `None` says that there are other clocks, but that they are unknown.
+            // If there are peers but none has ever answered, `deletions` gets `None`, which says
+            // that there are other clocks, but that they are unknown.
             let clocks = answers.values().flatten().map(|answer| answer.ahead_ms).collect();
             let is_confirmed = peers.is_empty() || !answers.is_empty();
             deletions.compare_with(is_confirmed.then_some(clocks));

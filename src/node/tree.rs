@@ -79,8 +79,9 @@ fn added(name: &str, restarts: &'static str, task: &'static str) -> Entry {
 const ROOT: &str = "node";
 const ROOT_INTENSITY: Intensity = Intensity::per_minute(3);
 
-/// The children of the root supervisor, in start order. Each entry has a name and a description
-/// for the printed tree. The number of a supervisor is the restarts that it accepts per minute.
+/// The children of the root supervisor, in start order. Each entry has a name, a description for
+/// the printed tree, and the function that makes it. The number in a `supervisor` entry is how many
+/// restarts it accepts per minute.
 fn children(shape: &Shape<'_>) -> Vec<Entry> {
     let config = shape.config;
     let mut entries = vec![actor("quorum", "raft: the metadata log", quorum::actor)];

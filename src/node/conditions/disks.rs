@@ -42,7 +42,8 @@ impl Disks {
 impl Disk {
     /// Checks the log directory at `dir_index`, and updates its warnings.
     ///
-    /// Returns a problem if the disk has failed, hangs or is full.
+    /// Returns a problem if the disk has failed, hangs or is full. A disk that is only running out
+    /// of space or inodes is no such problem, and gets an entry in `self.warnings` instead.
     async fn check(&mut self, parts: &NodeParts, dir_index: usize) -> Option<Problem> {
         let dir = &parts.logs.dirs()[dir_index];
         let path = dir.path().display().to_string();
@@ -57,7 +58,10 @@ impl Disk {
         let logs = parts.logs.clone();
         let measure = move || {
             let dir = &logs.dirs()[dir_index];
-            // Not `look_whether_full`: it would give the reserve away to whoever is filling the disk.
+            // The node keeps a reserve file, and releases it when the disk is full, so that topics
+            // can still be deleted. `is_full` only knows of the node's own failed writes.
+            // `check_whether_full` would also notice that others have filled the disk, but it
+            // would release the reserve, and they would use that space up too.
             (dir.room().is_full(), logs.files().volume(dir.path()), check_inodes(dir.path()))
         };
         // A simulated node measures no disk. If the measuring fails, the last results stay.
@@ -74,6 +78,7 @@ impl Disk {
             self.warnings = space_warning.into_iter().chain(inode_warning).collect();
         }
 
+        // `was_full` does not wait for the disk, and is known even if the measuring has failed.
         let has_no_room = self.is_full || dir.room().was_full();
         has_no_room.then(|| Problem::no_room(&path))
     }

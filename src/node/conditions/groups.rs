@@ -33,6 +33,7 @@ const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// not a broker.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     let peers = to_brokers(&parts.current, &parts.image, &parts.routes);
+    // `unsupported` remembers the brokers that cannot answer this check's request.
     let mut leaders = Leaders { peers, unsupported: BTreeMap::new() };
     let mut progress = Progress::default();
     let mut offset_count: u64 = 0;
@@ -53,7 +54,8 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             continue;
         }
 
-        // Ask each partition's leader what is unread after the committed offsets.
+        // A reading is one committed offset, together with what is still unread after it. Collect
+        // the readings by the leader of their partition, and have each leader fill in the unread part.
         let node = parts.clone();
         let mut by_leader =
             spawn_blocking(move || readings_by_leader(&node, groups)).await.unwrap_or_default();
@@ -83,7 +85,8 @@ fn readings_by_leader(
     groups: Vec<GroupSummary>,
 ) -> BTreeMap<NodeId, Vec<Reading>> {
     let image = parts.image.load_full();
-    // Half of the time for which the offsets are kept: by default that covers a weekend.
+    // An empty group counts as abandoned after half of the time for which its offsets are kept
+    // (30,000 ms is half a minute). By default that is long enough for a weekend.
     let abandoned_before =
         parts.clock.now() - Millis::from(parts.config.offsets_retention_minutes()) * 30_000;
 
@@ -92,6 +95,7 @@ fn readings_by_leader(
         let may_return = group.members == 0 && group.committed_at > Some(abandoned_before);
         group.subscribed.sort_unstable();
         for (topic, partition, offset) in group.offsets {
+            // Whether a member subscribes to the topic.
             let is_read = group.subscribed.binary_search(&topic).is_ok();
             let state = image.topics.by_name(&topic).and_then(|topic| topic.partition(partition));
             let Some(state) = state else { continue };

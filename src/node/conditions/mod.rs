@@ -100,6 +100,8 @@ fn report_change(parts: &NodeParts, change: &Change) {
     let code = problem.code.name();
     let topic = problem.topic.as_ref().map(|(topic, _)| topic.as_str());
     // Only a condition that has ended has a duration.
+    // The event has the group and the topic in fields of their own, so the text leaves their names
+    // out (`nameless`). The `headline` is that text up to its first colon.
     let text = match lasted_ms.map(machine::span) {
         None => format!("node {id} reports: {}", problem.nameless()),
         Some(span) => format!("node {id} no longer reports, after {span}: {}", problem.headline()),
@@ -107,7 +109,8 @@ fn report_change(parts: &NodeParts, change: &Change) {
 
     match (lasted_ms, problem.severity) {
         (Some(_), _) => tracing::info!(code, group = problem.group, topic, "{text}"),
-        // `survey` has already logged its notices.
+        // Notices are findings about clocks, differing settings and paused deletions. The module
+        // `survey`, which finds them, has logged them already.
         _ if parts.context.notices.lock().contains(&problem.text) => {}
         (None, Severity::Failing) => tracing::error!(code, "{}", problem.text),
         (None, _) => tracing::warn!(code, "{}", problem.text),

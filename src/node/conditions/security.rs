@@ -49,7 +49,8 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 /// or settings that it has refused.
 fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
     let features = &parts.features;
-    // `outlook` collects the findings about all certificates.
+    // Each `look_ahead` below adds to `outlook` the certificates that expire soon, and the changed
+    // files that would be refused.
     let mut outlook = ExpiryReport::at(parts.clock.now());
 
     let listeners: Vec<_> = parts
@@ -76,9 +77,11 @@ fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
         }
     }
 
-    // The certificates that this node uses as a client, and the reloads that it has refused.
+    // The certificates that this node uses as a client, and those for its connections to the
+    // controllers, which the `rehearsal` tries out before they are used.
     Client::look_ahead(&mut outlook);
     features.listeners.rehearsal.look_ahead(&parts.config.controller_listener_name(), &mut outlook);
+    // The parts of the node (`user`) that have refused the latest dynamic security settings.
     for (user, why) in &*features.listeners.refusals.lock() {
         let allows_restart = true;
         outlook.add_refusal(user, why, allows_restart);

@@ -23,8 +23,10 @@ use vltava_runtime::system::system;
 const RESTARTS_MAX: u64 = 3;
 const RESTART_WINDOW_MS: Millis = 15 * 60_000;
 
-/// Checks for ever the node's present problems, its limits, transactions, the healer, and restarts
-/// of actors, and publishes the findings. Each partition adds 2 ms to the pause between two runs.
+/// Runs these checks in an endless loop, and publishes the findings: the node's present problems,
+/// limits that are nearly reached, hanging transactions, a stuck healer (the service that moves
+/// replicas by itself), and frequent restarts of actors. Each partition adds 2 ms to the pause
+/// between two runs.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     // The time of each run within the window, and the total number of restarts at that time.
     let mut restart_counts = VecDeque::from([(parts.clock.monotonic(), 0_u64)]);
@@ -33,6 +35,8 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 
         let node = parts.clone();
         let walking = spawn_blocking(move || {
+            // Present problems are only stored, and not published with the warnings, because
+            // requests find them by themselves.
             *node.features.conditions.present_problems.lock() = find_present_problems(&node);
             let mut warnings = check_limits(&node);
             warnings.extend(check_transactions(&node).into_iter().chain(check_healer(&node)));
@@ -84,6 +88,7 @@ fn check_limits(parts: &NodeParts) -> Vec<Problem> {
         };
         limits.push((what, used as u64, max as u64, "max.connections"));
     }
+    // A simulated node must read nothing of its process.
     if super::is_real(parts)
         && let Some((used, max)) =
             system().usage().open_files.zip(getrlimit(Resource::Nofile).current)

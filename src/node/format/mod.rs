@@ -106,6 +106,7 @@ impl Request {
     pub fn run(&self, files: &dyn Files, out: &mut dyn Write) -> Result<(), Failure> {
         let version = self.effective_version()?;
         let levels = self.effective_levels(version)?;
+        // The cluster's first metadata records: the feature levels, and any SCRAM users.
         let mut records = bootstrap::feature_records(&levels);
         if !self.scram.is_empty() {
             if !version.is_scram_supported() {
@@ -219,7 +220,8 @@ impl Request {
                     first_formatted.get_or_insert(directory);
                 }
                 Ok(None) => {
-                    // Kafka may have read this name as another path, and have its data there.
+                    // Java reads the configuration file as Latin-1. So Kafka may have garbled a name
+                    // with UTF-8 characters, and have its data in a directory of that other name.
                     if let Some(advice) = misread::advice(files, directory) {
                         return Err(Failure::Terse(advice));
                     }

@@ -66,6 +66,7 @@ fn parse_voter(text: &str) -> Result<InitialVoter, Failure> {
     let (port, directory) = rest
         .split_once(':')
         .ok_or_else(|| Failure::new("No colon following port could be found."))?;
+    // The port is parsed as a wide number first, so that one out of range gets its own message.
     let port: i64 = port.parse().map_err(|_| Failure::new("A voter's port is not a number."))?;
     let port = u16::try_from(port)
         .map_err(|_| Failure::new(format!("Invalid port {port} in dynamic voter string.")))?;

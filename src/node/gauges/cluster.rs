@@ -152,13 +152,16 @@ impl Reporter {
     }
 }
 
-/// The series of kafka_exporter. A partition is reported by its leader, if it has one.
+/// The series of kafka_exporter. Each is reported by only one node, so that sums over all nodes are
+/// right: a partition by its leader, if it has one, and the rest by the node that `reporter` picks.
 pub(super) fn topics(local: &LocalReplicas<'_>, image: &Image, reporter: Reporter) -> Page {
     let node_id = reporter.node_id;
     let mut table = Table::new(PARTITIONS);
-    // Checks the metadata too: a replica becomes leader a moment before the published metadata says so.
+    // `listed` is the replica as the metadata has it. It must name this node as the leader too: a
+    // replica becomes leader a moment before the published metadata says so.
     let led = local.led().filter(|scraped| scraped.listed.leader == node_id);
     for ScrapedReplica { listed, view, end, .. } in led {
+        // One row, with a value for each column of `PARTITIONS`, in their order.
         table.add_text(
             &[&listed.labels],
             [

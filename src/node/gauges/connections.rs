@@ -72,6 +72,7 @@ impl Rates {
                 |listener| listener.closed_per_second,
             ),
             Family::counters(
+                // Despite its name, this series of Kafka's is a count of nanoseconds.
                 "kafka_network_acceptor_acceptorblockedpercent",
                 "How long a limit has kept a listener from accepting connections, in ns.",
                 pauses,
@@ -103,6 +104,7 @@ impl Rates {
             let name = bound.listener.name.clone();
             let count = parts.features.listeners.limits.count_of(&name);
             let totals = parts.features.listeners.limits.totals_of(&name);
+            // Closed connections are not counted: they are the accepted ones that are not open.
             let closed = totals.accepted.saturating_sub(count as u64);
             let [accepting, closing] = rates.entry(name.clone()).or_default();
             listeners.push(Listener {

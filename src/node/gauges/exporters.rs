@@ -62,6 +62,8 @@ pub(super) fn topics(
     let burrow_cluster = labels(&[("cluster", &parts.cluster_id)]) + ",";
 
     // A topic's size counts all local replicas, and its offsets only the partitions led here.
+    // `listed` is a replica as the metadata has it, with its labels ready as text. A sum stays
+    // `None` until a known value is added to it.
     let mut topics: Vec<(&str, TopicSums)> = Vec::new();
     for ScrapedReplica { listed, replica, view, size, end } in &local.replicas {
         let topic = &*replica.name.topic;
@@ -151,11 +153,13 @@ const KAFKA_VERSION: &str = "4.4";
 fn topic_infos(parts: &NodeParts, image: &Image, reporter: Reporter) -> Vec<Sample> {
     let mut infos = Vec::new();
     for topic in image.topics.iter().filter(|topic| reporter.reports_topic(topic)) {
-        // One partition stands for the topic. If it has a leader, that is this node.
+        // One partition stands for the topic: the first that has a leader, or else the first of
+        // all. A topic is reported by the leader of that partition, so a leader is this node.
         let led = topic.partitions.iter().find(|(_, state)| state.leader().is_some());
         let Some((partition, state)) = led.or_else(|| topic.partitions.iter().next()) else {
             continue;
         };
+        // Take the settings from the local replica, or compute them if there is none.
         let policy = match parts.table.get(&TopicIdPartition { topic_id: topic.id, partition }) {
             Some(replica) => cleanup_policy(&replica.settings().config),
             None => {

@@ -200,7 +200,8 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
         let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
         let mut max_records = None::<f64>;
         let mut max_seconds = None::<f64>;
-        // A group is incomplete if its share positions, or the end of a partition, are unknown.
+        // A group's lag is incomplete if the end of one of its partitions is unknown, or if it is a
+        // share group whose positions (`shared`) could not be read.
         let mut is_incomplete = group.shared.is_none();
         for position in group.positions() {
             let lag = (self.lag_of)(&position);

@@ -20,8 +20,11 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
             set_aside.iter().filter(|kept| kept.kind == kind).map(|kept| kept.bytes).sum();
         Sample::labelled("kind", kind.name(), bytes as f64)
     };
+    // The comparer checks that the replicas of a partition have the same records. It is optional,
+    // so this iterator has one element or none.
     let comparer = parts.context.comparer.iter();
     let counts = comparer.clone().flat_map(|comparer| comparer.counts());
+    // For each broker that is out of sync, the partitions whose compaction keeps tombstones for it.
     let awaited = parts.table.awaited_by_compaction();
     // A partition may wait for several replicas, and counts once.
     let waiting = BTreeSet::from_iter(awaited.values().flatten()).len();

@@ -44,6 +44,7 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
     let written = image.provenance.timestamp;
     let errors = parts.context.metrics.metadata_errors.load(Ordering::Relaxed);
     let has_voters = !parts.config.controller_quorum_voters().is_empty();
+    // Each row has the name on a broker, the name on a controller, the help text and the value.
     let rows = [
         (
             "last_applied_record_timestamp",

@@ -42,6 +42,7 @@ pub(super) fn page(context: &Context) -> Page {
         let link = &mirrored.mirror.link;
         let topic = &mirrored.topic;
         let phase = mirrored.mirror.phase;
+        // `leader` is set only for the partitions that this broker leads.
         for status in mirrored.partitions.iter().filter(|status| status.leader.is_some()) {
             *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
             // A stopped mirror copies nothing, so it has no lag.
@@ -53,6 +54,8 @@ pub(super) fn page(context: &Context) -> Page {
                 labels(&[("mirror", link), ("topic", topic), ("partition", &status.partition)]);
             let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
             lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
+            // The bytes that were copied, the offsets that were truncated here, and the offsets
+            // that the source deleted before they were copied.
             counters.add_text(
                 &[&labels],
                 [status.bytes as f64, status.cut as f64, status.missed as f64].map(Some),
@@ -60,7 +63,7 @@ pub(super) fn page(context: &Context) -> Page {
         }
     }
 
-    // A link's sync rounds have several parts, whose failures are counted separately.
+    // A link's periodic sync rounds have several parts, whose failures are counted separately.
     let failures = Mirrors::from_context(context).sync_failures();
     let mut sync_failures = Table::for_counters(SYNC_FAILURES);
     for (link, part, count) in &failures {

@@ -42,10 +42,14 @@ use vltava_transactions::request::{TransactionReply, TransactionRequest};
 pub(crate) const LATE_MS: Millis = 5 * 60_000;
 
 /// Registers the collectors that read the node's state at each scrape.
+///
+/// `parts` has all components of the node, including the metrics. To avoid a reference cycle,
+/// `reading` wraps a collector so that it holds `parts` only weakly.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let quotas = parts.context.quotas.clone();
     let clock = parts.clock.clone();
     metrics.on_scrape(move || quotas.families(clock.monotonic()));
+    // Open Policy Agent, if it decides about permissions in place of ACLs.
     if let Some(policy) = parts.context.policy.clone() {
         metrics.on_scrape(move || policy.families());
     }
@@ -69,6 +73,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, node));
     metrics.on_scrape(reading(parts, crate::survey::families));
     metrics.on_scrape(reading(parts, crate::conditions::families));
+    // The partitions in which readers of masked fields wait for a schema.
     metrics.on_scrape(reading(parts, masked_waits));
     metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(services::families);
@@ -163,7 +168,9 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     // The counters of all three coordinators.
     metrics.on_scrape(move || {
         let now = clock.monotonic();
-        // Only the leader of a partition of the share state reports how far that is pruned.
+        // The share coordinator deletes the old records of its topic, and reports up to which
+        // offset. Forget that for partitions that this node no longer leads: their new leaders
+        // report it.
         share_state.keep_pruned(|name| table.find(name).is_some_and(|replica| replica.leads()));
         let mut families = groups.families("group_coordinator_metrics", now);
         families.extend(transactions.families("transaction_coordinator_metrics", now));
@@ -171,7 +178,8 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
         families
     });
 
-    // The counts of transactions. A shard that does not answer is left out.
+    // The counts of transactions. A shard that does not answer is left out. Such a collector awaits
+    // its data, and returns a closure (`Found`) that turns the data into series on another thread.
     let shards = parts.context.transactions.clone();
     metrics.on_scrape_ask(move || {
         let shards = shards.clone();

@@ -69,6 +69,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         families.push(Family::gauges(name, "The role of the node in the quorum.", samples));
     }
 
+    // The series of this node's requests to the other nodes of the quorum.
     families.extend(channel(parts));
     families
 }

@@ -114,12 +114,15 @@ impl<'a> LocalReplicas<'a> {
         self.replicas.iter().filter(|scraped| scraped.replica.leads())
     }
 
-    /// Kafka's replica series. A transaction is late if its producer has not written since `late_before`.
+    /// Kafka's replica series: the size and offsets of each local log, the in-sync state of each
+    /// partition that this node leads, and the totals of the node. An open transaction is late if
+    /// its producer has not written since `late_before`.
     pub(super) fn page(&self, node_id: NodeId, late_before: Millis) -> Page {
         let mut logs = Table::new(LOGS);
         let mut sync = Table::new(SYNC);
         let mut led = LedCounts::default();
         for scraped in &self.replicas {
+            // The replica as the metadata has it.
             let listed = scraped.listed;
             logs.add_text(&[&listed.labels], scraped.log_values());
             if listed.leader != node_id {
@@ -167,8 +170,8 @@ impl<'a> LocalReplicas<'a> {
     }
 
     /// The totals of the node under the names of Kafka's `ReplicaManager`, and the waiting fetches.
-    /// `led` has the counts of the partitions that this node leads. A transaction that has been
-    /// open since before `late_before` counts as late.
+    /// `led` has the counts of the partitions that this node leads. A partition's oldest open
+    /// transaction counts as late if its producer has not written since `late_before`.
     fn replica_manager_families(&self, led: &LedCounts, late_before: Millis) -> Vec<Family> {
         let offline = self.replicas.iter().filter(|scraped| scraped.replica.is_offline());
         let late = self.led().filter(|scraped| scraped.has_transaction_since_before(late_before));

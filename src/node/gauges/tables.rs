@@ -6,6 +6,7 @@ use vltava_protocol::tables::Writing;
 
 /// The series of each table, labelled with its topic. There are none if the broker writes no table.
 pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
+    // The state of each table's writer, by topic id. A writer copies records to its table in turns.
     let writers = parts.context.tables.writers.lock().clone();
     if writers.is_empty() {
         return Vec::new();

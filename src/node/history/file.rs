@@ -195,7 +195,8 @@ fn parse(bytes: &[u8], history: &History) -> Ending {
         .filter(|line| line.ends_with(b"\n"))
         .map(verified_text);
 
-    // The first line is a header, with the cluster and how far events were dropped.
+    // The first line is a header. It names the cluster, and the times up to which old events were
+    // dropped. `greeting` is this node's own header.
     let Some(header) = texts.next() else { return Ending::Unclean };
     let header = header.and_then(|text| decode::<Exchange>(text).ok());
     match &header {
@@ -204,7 +205,8 @@ fn parse(bytes: &[u8], history: &History) -> Ending {
         None => {}
     }
 
-    // The lines after a damaged one are still loaded.
+    // The lines after a damaged one are still loaded. `text` is `None` if its checksum is wrong.
+    // In the end, `has_ended` says whether the last complete line is the mark of a clean stop.
     let mut is_sound = header.is_some();
     let mut has_ended = false;
     for text in texts {

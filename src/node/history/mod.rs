@@ -131,18 +131,23 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
     let mut ask_at = Instant::now();
     let mut last_compared = None;
     loop {
+        // Write the cluster's new changes to the audit log, if that is configured.
         audit_changes(parts);
+        // If the groups' offsets are encrypted, events that name a group are marked as private.
         history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
+        // Store the new events. Those that may still be merged with later ones wait for a later tick.
         let includes_incomplete = false;
         history.collect(includes_incomplete);
         ticks.send_replace(());
 
+        // Requests to refresh are counted, so a new count means a new request.
         let request_count = *refresh_requests.borrow_and_update();
         let leader = parts.quorum.leader_and_epoch().leader_id;
         let has_changed = last_compared != Some((request_count, leader, history.version()));
         if has_changed || Instant::now() >= ask_at {
             let is_current =
                 matches!(timeout(COMPARISON_MAX, link.compare(leader)).await, Ok(Ok(true)));
+            // Tell the callers that wait for a refresh whether the controller has answered.
             history.refreshed.send_replace((request_count, is_current));
             last_compared = Some((request_count, leader, history.version()));
             ask_at = Instant::now() + ask_interval;
@@ -191,7 +196,8 @@ struct Link<'a> {
 impl Link<'_> {
     /// Exchanges events with the active controller `leader` until neither side lacks any.
     ///
-    /// Returns `false` if there is no active controller, or if it keeps no history.
+    /// Returns `false` if there is no active controller, or if it keeps no history. The time
+    /// without a history is marked by events, which `set_without_history` records.
     async fn compare(&mut self, leader: Option<NodeId>) -> Result<bool, ClientError> {
         // This node is the active controller itself.
         if leader == Some(self.parts.config.node_id()) {
@@ -202,11 +208,13 @@ impl Link<'_> {
         let connection = self.connections.connection(&host_port(&host, port)).await?;
 
         // The first message has only the version of this history, which is enough if nothing has
-        // changed. Later ones have its `stock`, a summary of its events, and what the other lacks.
+        // changed. Later ones also have its `stock`, a summary of the events that it holds, and the
+        // events that the other side lacks.
         let mut ours = self.history.greeting();
         let mut their_previous = Exchange::default();
         loop {
             let answer = events::exchange(&connection, &ours).await?;
+            // `accept` stores the controller's events, and fails if they are of another cluster.
             let Some(theirs) = answer.filter(|theirs| self.history.accept(theirs)) else {
                 self.set_without_history(leader);
                 return Ok(false);
@@ -223,6 +231,7 @@ impl Link<'_> {
                 && has_nothing_new(&our_next, &ours)
                 && has_nothing_new(&theirs, &their_previous)
             {
+                // Events that the controller has already dropped may be missing here. Note that.
                 self.history.note_dropped(&theirs);
                 self.equal = Some([our_next.version, theirs.version]);
                 return Ok(true);

@@ -60,7 +60,8 @@ impl Answering {
         let config = Arc::new(config.clone());
         let clock = &environment.clock;
 
-        // Requests need a context, which gets an empty log directory in memory.
+        // The request handlers need a context with a log manager. The real disk must not be touched
+        // yet, so the context gets an empty log directory in memory.
         let empty_dirs = [PathBuf::from("/empty")];
         let logs = LogManager::open(Arc::new(MemoryFiles::new()), &empty_dirs, Limits::default())?;
         let stored = Stored { cluster_id: "", logs: &Arc::new(logs), remote: None };
@@ -87,6 +88,7 @@ impl Answering {
                 idle_max: IDLE_MAX,
                 admission: watch::Sender::new(Admission::Serve).subscribe(),
             };
+            // 16 is the capacity of the actor's mailbox.
             let actor = child(&listener.name, 16, &Handle::default(), spec, ListenerActor::new);
             root = root.child(actor.stop_within(Duration::from_secs(1)));
         }
@@ -104,6 +106,7 @@ impl Answering {
             let spec = MetricsSpec {
                 socket,
                 metrics: context.metrics.clone(),
+                // The series need not have the names of Strimzi's metrics reporter.
                 is_like_reporter: false,
                 status: root.status(),
                 checks,

@@ -108,8 +108,8 @@ impl Machine {
             .filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)))
             .filter(|(_, answer)| !answer.cluster_id.is_empty())
             .collect();
-        // A cluster is disputed if it has no topics, while another node has earlier metadata for
-        // it.
+        // A cluster is disputed if it has no topics, while another node has earlier metadata under
+        // the same cluster id. No node joins a disputed cluster, except its first voters.
         let is_disputed = members.iter().any(|(_, answer)| answer.report.is_disputed);
 
         let mut obstacle = None;
@@ -129,8 +129,8 @@ impl Machine {
                 || agreeing > round.len() / 2
                 || (all_agree && has_listed_address(round, answer, &voters));
 
-            // Join, or else find the obstacle. One of the first voters joins without waiting for a
-            // leader, because the election may need its vote.
+            // Join, or else find the obstacle. A node that is one of the cluster's first voters joins
+            // without waiting for a leader, because the election may need its vote.
             let why = if let Some(expected) = &self.expected
                 && expected != id
             {
@@ -153,6 +153,7 @@ impl Machine {
                  lost, see docs/recovery.md"
                     .to_owned()
             };
+            // If no cluster may be joined, the first obstacle is the one that is reported.
             obstacle
                 .get_or_insert(format!("{} is in the cluster {id}, {why}", address_text(address)));
         }
@@ -189,14 +190,14 @@ impl Machine {
             });
         }
 
-        // The founder is the first of the addresses. This node is it if it has the same directory
-        // id.
+        // The founder is the controller at the first address. That is this node if the answer from
+        // there has this node's directory id.
         let founder_directory = voters.first().map_or(Uuid::ZERO, |voter| voter.directory_id);
         if founder_directory != self.me.directory_id {
             return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
         }
-        // An address that several nodes share could lead each to itself, and begin a cluster on
-        // each.
+        // An address that several nodes share could lead each of them to itself, and each would begin
+        // a cluster. So a sole first controller must know that the address is its own.
         if voters.len() == 1 && !self.may_be_alone {
             return Step::Wait(format!(
                 "the only first controller is {}, and this one advertises another address",

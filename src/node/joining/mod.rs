@@ -66,8 +66,11 @@ pub async fn format_for_cluster(
 ) -> Result<(), Error> {
     let files = &*environment.files;
     let dir = config.metadata_log_dir();
-    // A broker that is given the cluster's id need not ask. A controller must still learn whether
-    // it is one of the first voters.
+    // If a directory is formatted already, the cluster is known. An id from the operator is still
+    // preferred, so that formatting fails below if the two differ.
+    //
+    // With only empty directories, a broker that is given the cluster's id need not ask. A
+    // controller must still learn whether it is one of the first voters.
     let known_cluster = match stored_cluster_in(files, config)? {
         Some(stored) => Some(first.cluster_id.clone().unwrap_or(stored)),
         None if config.is_controller() => None,
@@ -110,8 +113,8 @@ pub async fn format_for_cluster(
     request
         .run(files, &mut std::io::sink())
         .map_err(|failure| Error::Config(failure.to_string()))?;
-    // The stored directory id is no longer needed. If its file cannot be removed, it is never read
-    // again, and the next start removes it.
+    // `PROMISE_FILE` has kept the directory id until now, and `meta.properties` has it from here on.
+    // If the file cannot be removed, it is never read again, and the next start removes it.
     let _ = files.remove(&dir.join(PROMISE_FILE));
     Ok(())
 }
@@ -134,7 +137,7 @@ fn check_unused(files: &dyn Files, config: &Config) -> Result<(), Error> {
 
     let dir = config.metadata_log_dir();
     let log = dir.join(format!("{METADATA_TOPIC}-0"));
-    // Formatting that was interrupted leaves the first snapshot behind.
+    // An interrupted formatting leaves the first snapshot behind, so that file alone is no sign of data.
     let first_snapshot = SnapshotId::BOOTSTRAP.file_name();
     let entries = files.list(&log).unwrap_or_default();
     if is_unformatted(files, &dir)
@@ -177,7 +180,8 @@ fn store_identity(files: &dyn Files, config: &Config, founder: String) -> Result
 }
 
 /// Asks the first `controllers` until the [`Machine`] allows formatting, and meanwhile answers
-/// their questions. `expected_id` is the cluster id that the operator has given.
+/// their questions. `identity` is how this node describes itself while its disk is empty.
+/// `expected_id` is the cluster id that the operator has given.
 ///
 /// Returns the cluster's id, and its voters if this node is one of the first.
 async fn find_cluster(

@@ -172,6 +172,7 @@ pub(super) fn recovered_image(
         match &mut record {
             // A broker that still runs keeps its epoch, and its next heartbeat unfences it.
             MetadataRecord::RegisterBroker(broker) => broker.fenced = true,
+            // The registrations of the lost quorum's controllers are left out.
             MetadataRecord::RegisterController(_) => continue,
             MetadataRecord::Partition(partition) => {
                 remove_leader(partition, &source.image, &copies, lane)?
@@ -181,9 +182,11 @@ pub(super) fn recovered_image(
         delta.replay(&record)?;
     }
 
-    // Jump to an offset and an epoch that the lost quorum cannot have reached.
+    // Jump to an offset and an epoch that the lost quorum cannot have reached. `NUMBERS` and `EPOCHS`
+    // are the scales of the jumps, for offsets and ids and for epochs.
     let mut end_offset = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
     let mut epoch = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
+    // The node's own metadata could not be read, so jump beyond what the names of its files show.
     if own.is_none() && highest_named.offset != 0 {
         end_offset =
             end_offset.max(lane.above(highest_named.offset.saturating_add(NUMBERS.jump), NUMBERS));
@@ -206,8 +209,9 @@ pub(super) fn recovered_image(
 
 /// Takes a partition's leader and in-sync set away, and raises its epochs.
 ///
-/// Without an in-sync set the controller compares the replicas' logs. A partition
-/// keeps its set if it has only one replica, or a replica on a node that cannot describe its log.
+/// If the in-sync set is empty, the controller compares the replicas' logs, and elects the best
+/// copy. A partition keeps its set if there is nothing to compare, because it has only one replica,
+/// or if a replica is on a broker that cannot describe its log.
 fn remove_leader(
     partition: &mut PartitionRecord,
     image: &Image,
@@ -216,6 +220,7 @@ fn remove_leader(
 ) -> Result<(), Error> {
     let topic_id = partition.topic_id;
     let number = partition.partition_id;
+    // Both epochs jump to a number that the lost quorum cannot have reached, judging by each copy.
     partition.leader_epoch = to_epoch(lane.unused(copies, EPOCHS, |copy| {
         copy.image
             .topics
@@ -230,6 +235,7 @@ fn remove_leader(
     }))?;
 
     let leader = std::mem::replace(&mut partition.leader, NONE);
+    // `RECOVERY` is a broker's ability to report where its logs end.
     let all_can_describe_logs = partition
         .replicas
         .iter()
@@ -239,7 +245,7 @@ fn remove_leader(
         partition.eligible_leader_replicas = None;
         partition.last_known_elr = None;
     } else if leader != NONE && image.features.level(ELR_VERSION) > 0 {
-        // The fallback if all in-sync replicas return from a crash.
+        // Remember the last leader. It is the fallback if all in-sync replicas return from a crash.
         partition.last_known_elr = Some(vec![leader]);
     }
     Ok(())

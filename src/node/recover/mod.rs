@@ -94,6 +94,7 @@ impl Plan {
         let survivors =
             from.iter().map(|dir| Survivor::read(files, dir)).collect::<Result<Vec<_>, _>>()?;
         let source = newest(&survivors)?.clone();
+        // The directories must be this node's, and this cluster's unless `--replace` is given.
         replacing::check_identity(files, config, &source.cluster_id, request.replace)?;
 
         // Find out what this node loses when its own metadata is replaced. A corrupt copy counts as
@@ -121,6 +122,8 @@ impl Plan {
 
         // Offsets, epochs and ids jump beyond all that the lost quorum may have handed out. The
         // lane is the range in which they land, so that two separate recoveries do not collide.
+        // `highest_named` is the highest position in the names of this node's metadata files. It
+        // stands in for the node's own copy if that is corrupt.
         let highest_named = replacing::highest_named(files, &dir)?;
         let voters = choose_voters(files, config, request)?;
         let lane = choose_lane(config, voters.as_deref(), &source.copy);
@@ -241,7 +244,8 @@ fn outage_warning(image: &Image, absent: &[NodeId]) -> Option<String> {
 
 /// Returns the voters of the new quorum as `request` names them, or `None` if the settings do.
 ///
-/// This node must be one of them. If its metadata directory has an id, it keeps that id as a voter.
+/// This node must be one of them. If its metadata directory has an id, it keeps that id as a voter:
+/// the random id of `--standalone` is replaced by it, and `--initial-controllers` must name it.
 fn choose_voters(
     files: &dyn Files,
     config: &Config,
@@ -303,7 +307,8 @@ impl Checked {
         request: &Request,
     ) -> Result<Self, Error> {
         let files = &*environment.files;
-        // With `--rejoin`, the node only drops its own metadata, and needs no plan.
+        // With `--rejoin`, a quorum exists elsewhere. The node only drops its own metadata, to fetch
+        // that quorum's, and needs no plan.
         if request.rejoin {
             let (cluster_id, warning) = probe::find_leader(config, environment).await?;
             replacing::check_identity(files, config, &cluster_id, request.replace)?;

@@ -81,7 +81,7 @@ pub(super) async fn check_gone(
         .filter_map(|voter| voter.endpoint_for(&listener))
         .map(|endpoint| host_port(&endpoint.host, endpoint.port))
         .collect();
-    // The copy names no voters if they are fixed in the settings.
+    // The old voters are those in the copy. It names none if they are fixed in the settings.
     let old_voters =
         if addresses.is_empty() { configured_controllers(config) } else { addresses.clone() };
     addresses.extend(configured_controllers(config));
@@ -123,7 +123,9 @@ pub(super) async fn absent_brokers(
     let brokers = plan.image.cluster.brokers.values().filter(|broker| !voters.contains(&broker.id));
     let asked = brokers.map(async |broker| {
         let endpoint = broker.endpoint(&listener).or(broker.listeners.first())?;
-        // A controller may lack the brokers' credentials. A refusal shows that the broker runs.
+        // A controller may lack the brokers' credentials, so a failed connection does not prove that
+        // the broker is down. A refused login, or a connection that the broker closes or resets,
+        // shows that it runs. A timeout, or any other loss of the connection, counts as silence.
         let error = pool.connection(&host_port(&endpoint.host, endpoint.port)).await.err()?;
         let is_silent = match error {
             ClientError::Disconnected(why) => {

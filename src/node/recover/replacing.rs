@@ -183,8 +183,8 @@ pub(super) fn clear(files: &dyn Files, dir: &Path, kept: &[String]) -> Result<()
 /// Writes `cluster_id` into the `meta.properties` of the node's directories, the metadata directory
 /// last. That one gets `directory_id`, if it is given.
 ///
-/// Empty directories are formatted only if the metadata directory is empty too: beside
-/// a used one, they may be disks that are not mounted.
+/// Empty directories are formatted only if the metadata directory is empty too. On a node that has
+/// been used, an empty directory may be the mount point of a disk that is not mounted.
 pub(super) fn name_cluster(
     files: &dyn Files,
     config: &Config,

@@ -129,7 +129,9 @@ impl Machine {
     /// Describes the harm of stopping this node, if the nodes with ids up to `last_claim` that have
     /// announced ("claimed") their own stop go down too. Returns `None` if stopping is safe.
     fn obstacle(&self, survey: &Survey, last_claim: NodeId) -> Option<String> {
-        // If all nodes of a role are told to stop, nobody means to keep them available.
+        // If the whole cluster is being stopped, waiting would protect nobody. So once other nodes
+        // are seen stopping, or the quorum has no leader, the quorum is protected only while another
+        // voter still serves, and the partitions only while another broker does.
         let cluster_may_be_stopping = self.others_are_stopping || survey.caught_up.is_none();
         let protects_quorum = !cluster_may_be_stopping || !self.serving_voters.is_empty();
         let protects_partitions = !cluster_may_be_stopping || !self.serving_brokers.is_empty();
@@ -147,6 +149,7 @@ impl Machine {
         if let Some(voters) = voters
             && (survey.voter_count > 2 || survey.is_growing)
         {
+            // `stays` is true for the other nodes that stay up. They must be a majority.
             let left = caught_up.iter().filter(|id| stays(voters, **id, last_claim)).count();
             if left <= survey.voter_count / 2 {
                 let count = survey.voter_count;

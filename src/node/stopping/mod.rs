@@ -180,7 +180,8 @@ async fn caught_up_voters(parts: &NodeParts, controllers: &Pool) -> Option<BTree
         return None;
     }
 
-    // Only the wait matters. Its result would hold a lock on the channel, and is dropped at once.
+    // `shown` is the last offset of the metadata that this node has published. Only the wait
+    // matters. Its result would hold a lock on the channel, and is dropped at once.
     let mut published_offset = parts.context.shown.subscribe();
     drop(
         timeout(METADATA_MAX, published_offset.wait_for(|last| *last >= committed - 1))

@@ -68,10 +68,13 @@ pub(crate) fn lifecycle(parts: &Arc<NodeParts>, name: &str) -> Child {
             move || advertised(&bound, &config.load())
         }),
         controller: controller_client(parts),
+        // Through these three the actor tells the node the broker's state and epoch, whether the
+        // listeners may serve connections, and why the node cannot go on, if that happens.
         state_and_epoch: parts.standing.clone(),
         admission: parts.admission.clone(),
         lost: parts.lost.clone(),
         healer: parts.context.healer.clone(),
+        // Finds the ends of the logs that have no leader, which the heartbeats report.
         surveyor: Surveyor { table: parts.table.clone(), logs: parts.logs.clone() },
         failed_dirs: Arc::new({
             let logs = parts.logs.clone();

@@ -75,10 +75,12 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
         .chain(gate.sign_on_host())
         .chain(own_host)
         .collect();
+    // If the console needs a login, it accepts the users of this broker listener.
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, host_names);
 
-    // Each start of the actor gets its own clones.
+    // The closure runs at each start of the actor, and gives it its own clones. 16 is the capacity
+    // of the actor's mailbox.
     let gate = gate.clone();
     let status = parts.status.clone();
     let route = parts.routes.brokers.clone();

@@ -63,7 +63,8 @@ pub(crate) fn build(
     let partitions = partition_table(remote, cluster_id, &current, clock, &metrics);
     let share_coordinator = share::coordinator(&current, clock, &metrics);
 
-    // The parts of share groups create topics through the context that holds them.
+    // The parts of share groups create topics through the context, which in turn holds them. So
+    // they get a weak reference to the context while it is being built.
     Arc::new_cyclic(|context| {
         // Each call makes a separate pool of connections to the other brokers.
         let peers = || connections::to_brokers(&current, &image, routes);
@@ -77,6 +78,7 @@ pub(crate) fn build(
             cluster_id: cluster_id.to_owned(),
             stage: Mutex::default(),
             clock: clock.clone(),
+            // The last metadata offset that `image` includes. Nothing is loaded yet.
             shown: Arc::new(watch::Sender::new(-1)),
             comparer: Some(Comparer::new(node_id, partitions.clone(), logs.clone(), peers())),
             partitions,

@@ -79,6 +79,7 @@ pub(crate) fn registrar(parts: &Arc<NodeParts>, name: &str) -> Child {
             zk_migration_ready: false,
             listeners: listeners.collect(),
             features: features.collect(),
+            // Tagged fields that mark this controller as Vltava's, and not Kafka's.
             unknown_tags: identity::mark(),
         },
         controller: controller_client(parts),

@@ -31,6 +31,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
         &parts.features.groups,
         OFFSETS_TOPIC,
         &parts.context.groups,
+        // Builds the state machine of one shard. All shards add to one count of the node's members.
         move |image| {
             let randomness = Box::new(|| *Uuid::random().as_bytes());
             GroupMachine::new(settings(), image.clone(), randomness)

@@ -59,6 +59,8 @@ async fn run(config: Arc<Config>, keys: MasterKeys) {
     loop {
         sleep(TICK).await;
         let now = Instant::now();
+        // Start with all keys that are stored encrypted. A key has a `problem` if the last attempt
+        // to unwrap it has failed.
         let mut due = keys.wrapped();
         if due.is_empty() {
             continue;

@@ -32,10 +32,12 @@ pub(super) fn writer(
     let clock = parts.clock.clone();
     let config = parts.current.clone();
     let image = parts.image.clone();
+    // `queue` limits how many notes wait, and `turn` lets only one be written at a time.
     let queue = Arc::new(Semaphore::new(WAITING_MAX));
     let turn = Arc::new(Semaphore::new(1));
 
     move |key, cause| {
+        // `vltava undo` is switched off.
         if config.load().undo_window_ms() == 0 {
             return Weak::new();
         }
@@ -48,12 +50,15 @@ pub(super) fn writer(
         let now = table.deletions().stamp(&clock);
         let Some((replica, place_in_queue)) = replica.zip(queue.clone().try_acquire_owned().ok())
         else {
+            // This time is compared with those of deletions, which come from the controller's clock.
+            // That clock may be ahead, so the time is raised to that of the latest deletion.
             table.miss_note(after_deletions(&image.load(), now));
             tracing::warn!(topic, "a note for undo cannot be kept: too many wait for the disk");
             return Weak::new();
         };
 
-        // The caller's weak reference ends when the task below drops `pending`.
+        // The caller's weak reference ends when the task below drops `pending`. The token from
+        // `keeping` shows that background work for `vltava undo` is under way.
         let pending = Arc::new(());
         let is_pending = Arc::downgrade(&pending);
         let guards = (pending, place_in_queue, table.keeping());
@@ -65,6 +70,7 @@ pub(super) fn writer(
             // All of these are held until the note is written.
             let _guards = (guards, turn.acquire().await);
             let device = replica.device().clone();
+            // If this process has missed an earlier note, its notes are complete only from then on.
             let complete_from = table.notes_from();
             let written = device
                 .run(move || keep_note(&logs, &replica, cause, now, complete_from))

@@ -49,6 +49,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
                 port,
             })
             .collect(),
+        // A listener on all addresses names no host to advertise, so the host name is guessed.
         is_host_guessed: config
             .advertised_controller_listeners()
             .any(|listener| is_anywhere(&listener.host)),
@@ -69,6 +70,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         request_timeout_ms: Millis::from(config.controller_quorum_request_timeout_ms()),
         auto_join: config.controller_quorum_auto_join_enable(),
         auto_format: config.controller_quorum_auto_format_enable(),
+        // One pool each for fetches, for elections and for changes.
         peers: Arc::new(vltava_raft::peers::Links::new(links(), links(), links())),
         backup: parts.logs.files().is_disk().then_some(backup),
         seed: seed(),

@@ -69,8 +69,9 @@ pub(super) struct Services<'a> {
     pub(super) metrics: &'a Arc<Metrics>,
 }
 
-/// Builds the registry of share partitions. They create dead-letter queues and mask records through
-/// `context`, which in turn holds them.
+/// Builds the registry of share partitions. To write dead letters, they must create the queue's
+/// topic, and mask (hide) the tagged fields of the copied records. They do both through `context`,
+/// which in turn holds them, and so is a weak reference.
 pub(super) fn partitions(
     context: &Weak<Context>,
     table: &Arc<PartitionTable>,

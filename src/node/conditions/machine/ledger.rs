@@ -68,6 +68,7 @@ impl Ledger {
     /// end. A condition is a problem that is reported once when it begins ("is raised"), and once
     /// when it has been absent for a quiet time.
     pub(crate) fn step(&mut self, problems: Vec<Problem>, now: Millis) -> Vec<Change> {
+        // `ended` remembers for an hour when each condition ended, and its quiet time.
         self.ended.retain(|_, (ended_at, _)| now - *ended_at < HOUR_MS);
         // Every open problem counts as absent, unless it is found again below.
         for entry in self.open.values_mut() {
@@ -76,8 +77,9 @@ impl Ledger {
 
         let mut changes = Vec::new();
         for problem in problems {
-            // A problem that returns within an hour must stay away six times as long before it
-            // ends.
+            // The quiet time is how long a problem must stay away before its condition ends. If
+            // the problem returns within an hour, its quiet time becomes six times as long, up to
+            // a limit, so that a flapping problem is not reported again and again.
             let entry = self.open.entry(key(&problem)).or_insert_with_key(|key| Entry {
                 problem: problem.clone(),
                 since: now,
@@ -94,6 +96,7 @@ impl Ledger {
             );
             if !entry.is_raised && (!may_be_brief || now - entry.since >= PATIENCE_MS) {
                 entry.is_raised = true;
+                // A change without a duration is the beginning of a condition.
                 changes.push(Change { problem, lasted_ms: None });
             }
         }

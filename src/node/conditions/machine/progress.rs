@@ -69,9 +69,11 @@ impl Progress {
         readings: impl Iterator<Item = Reading>,
         now: Millis,
     ) -> Vec<Problem> {
+        // The tracks are keyed by their `place`: group, topic and partition. Only those with a new
+        // reading are put back.
         let mut earlier = std::mem::take(&mut self.0);
-        // The groups and topics that have no readers although records are already past retention.
-        // They are not reported.
+        // A group has abandoned a topic if no member reads it, and unread records are already past
+        // retention. Such a group is not reported for that topic.
         let mut abandoned = BTreeSet::new();
         for reading in readings {
             let mut track = earlier
@@ -89,6 +91,7 @@ impl Progress {
         for code in [Code::GroupStuck, Code::GroupNearRetention] {
             let mut reported = BTreeSet::new();
             for ((group, topic, partition), track) in &self.0 {
+                // Only a limited number of conditions is reported for each code.
                 if reported.len() == NAMED_MAX {
                     break;
                 }
@@ -116,6 +119,7 @@ impl Track {
         if reading.offset != self.offset {
             self.offset = reading.offset;
             self.has_moved = true;
+            // Remember how long the group stood at the old offset: some applications commit rarely.
             self.stood_ms = self.stands_since.take().map_or(0, |since| now - since);
             // What was known about the records after the old offset no longer holds.
             self.unread = Unread { end: self.unread.end, ..Unread::default() };
@@ -127,10 +131,12 @@ impl Track {
             self.unread = unread;
         }
 
-        // When members last subscribed to the topic. A restart of the consumers does not clear it.
+        // `read_at` is when members last subscribed to the topic. It is cleared only after a minute
+        // without any, so that it survives a restart of the consumers.
         let read_lately = self.read_at.filter(|read_at| now - read_at < RESTART_MS);
         self.read_at = if reading.is_read { Some(now) } else { read_lately };
 
+        // The group stands still from the moment at which it has members, and a record waits.
         let has_waiting_record = self.unread.waits;
         self.stands_since = if has_waiting_record && self.read_at.is_some() {
             Some(self.stands_since.unwrap_or(now))
@@ -138,7 +144,9 @@ impl Track {
             None
         };
 
-        // When the group reaches its goal, the present end of the log becomes the next one.
+        // To measure how far behind the group is in time, an end of the log is noted as its *goal*,
+        // with the time. When the group reaches the goal, `took_ms` is how long that took, and the
+        // present end of the log becomes the next goal.
         let unreached_goal = self.goal.filter(|(end, _)| self.offset < *end);
         if unreached_goal.is_none() {
             self.took_ms = self.goal.map_or(0, |(_, since)| now - since);
@@ -180,9 +188,12 @@ impl Track {
     /// Describes the group if it is behind, and its unread records have reached three quarters of
     /// `retention.ms` or `retention.bytes`.
     fn describe_if_near_retention(&self, now: Millis) -> Option<String> {
-        // Records may be old when they are written, and a consumer that keeps up commits them within a minute.
+        // The age of unread records alone proves nothing, because records may be old when they are
+        // written. So the group must also be behind: it must take at least a minute to reach the
+        // `goal`, an earlier end of the log. Without a goal, no record waits.
         let (_, goal_since) = self.goal?;
         let behind_ms = self.took_ms.max(now - goal_since);
+        // A group without members and without commits will not catch up, so it gets no such minute.
         let has_stopped = self.read_at.is_none() && !self.has_moved;
         let behind_min_ms = if has_stopped { 1 } else { MINUTE_MS };
         if behind_ms < behind_min_ms {

@@ -129,9 +129,11 @@ impl Leaders {
 type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'a Wanted)>>;
 
 impl Asker {
-    /// Asks `leader` for the end offsets of `question` with ListOffsets, and then for the
-    /// timestamps of the records before those ends. The answers go to `findings`.
+    /// Asks `leader` with ListOffsets for the end offsets of the partitions in `question`. Then asks
+    /// for the timestamps of the records that `question` names in them, as far as these lie before
+    /// the end. The answers go to `findings`.
     async fn ask(&self, leader: NodeId, question: &Question) -> Result<(), ErrorCode> {
+        // The response names topics, and not their ids, so index the question by topic name.
         let mut topics = ByTopic::new();
         for (id, wanted) in question {
             topics.entry(&wanted.topic).or_default().insert(id.partition, (*id, wanted));
@@ -140,7 +142,8 @@ impl Asker {
         let request =
             offsets::request(question.iter().map(|(id, wanted)| (wanted.target(*id), LATEST)));
         let mut denied = ByTopic::new();
-        // The records whose timestamps are wanted, each behind its keys for sorting.
+        // The records whose timestamps are wanted. Each comes after two sort keys: since when it
+        // has been wanted (`due`), and its lag.
         let mut unread = Vec::new();
         for (target, end) in offsets::listed(self.peers.ask(leader, &request).await?) {
             let Some((id, wanted)) = find(&topics, &target.topic, target.partition) else {
@@ -161,12 +164,14 @@ impl Asker {
             }
         }
 
-        // This node may not describe these topics, but it can ask about them as a follower.
+        // This node lacks the permission to describe these topics. OffsetForLeaderEpoch, as
+        // followers send it, does not need that permission, and gives the end of the log too.
         if !denied.is_empty() {
             self.ask_as_follower(leader, &denied).await?;
         }
 
-        // The fetch limits may not cover all records: sorts the longest-waiting first, then the greatest lags.
+        // Only a limited number of timestamps is fetched. So those that have been wanted longest
+        // come first, and among them those with the greatest lag.
         unread.sort_unstable();
         self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
     }
@@ -199,7 +204,7 @@ impl Asker {
         let mut bytes = 0;
         for record in records.take(FETCHES_MAX) {
             let (id, offset) = record;
-            // Exactly one batch: the first one is sent whatever its size.
+            // A limit of one byte fetches exactly one batch: the first is sent whatever its size.
             let wanted = question[&id].target(id).read_from(offset, 1);
             let request = FetchRequest { max_bytes: 1, ..fetch::request([wanted]) };
             let response = self.peers.ask(leader, &request).await?;

@@ -166,6 +166,8 @@ impl Lags {
                 leader_epoch: state.leader_epoch,
                 records: BTreeMap::new(),
             });
+            // `due` is since when the timestamp has been wanted. It is `None` if the timestamp is
+            // cached, or if the leader must not be asked for it again yet.
             if let Some(due) = memory.due(&(id, position.offset), now)
                 && in_sync_copy(parts, id, state).is_none()
             {
@@ -213,7 +215,9 @@ fn compute_lag(
         return Ok(Lag { records: 0, ms: Some(0) });
     }
 
-    // The age of the next record is cached. A scrape reads the disk for a limited time only.
+    // The closure reads the next record's timestamp from a local replica, and is called only if the
+    // timestamp is not cached. One scrape reads the disk for at most `READ_MS`. Without a
+    // timestamp, the age is the time for which the record has been seen unread.
     let ms = memory.age((id, position.offset), parts.clock.now(), began, || {
         if parts.clock.monotonic() >= began + READ_MS {
             return None;

@@ -49,6 +49,7 @@ impl SharePositions {
 
         let mut cache = self.0.lock();
         let now = context.clock.monotonic();
+        // Empty the cache. Only the entries that are still needed and recent are put back.
         let mut earlier = std::mem::take(&mut *cache);
         let mut groups = Vec::with_capacity(surveyed.len());
         for surveyed in surveyed {
