@@ -143,6 +143,7 @@ async fn produce(
     let allow_auto_creation = false;
     cluster.metadata(Some(&topics), allow_auto_creation).await?;
     if cluster.topic_id(topic).is_none() {
+        // The replication factor for topics that a feature of the broker creates by itself.
         let factor = spec.config.load().added_replication_factor();
         create(cluster, topic, factor).await?;
         cluster.metadata(Some(&topics), allow_auto_creation).await?;

@@ -206,8 +206,9 @@ impl History {
             return false;
         }
 
-        // Ignore events that were meant for an earlier process of this node. They continue from
-        // what that process had, so they could leave a gap here.
+        // The sender picks the events by what it knows the receiver to have. If it has picked them
+        // for an earlier process (run) of this node, they continue from what that process had, and
+        // could leave a gap here. So they are ignored.
         if theirs.receiver == self.run {
             // An event with a line break would damage the file, which has one event on each line.
             for json in theirs.events.iter().filter(|json| !json.contains('\n')) {
@@ -218,7 +219,9 @@ impl History {
             }
         }
 
-        // The message says for how long each node has been silent. Keep the newer news of each.
+        // The message says for how long each node has been silent. Turn that into the time at which
+        // the node was last heard from, and keep the later of this and the time already known. The
+        // number of entries that are read is limited, so that the map cannot grow without bound.
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         let room = NODES_MAX.saturating_sub(state.heard.len());
@@ -267,6 +270,7 @@ impl History {
     pub fn gaps(&self, since: Millis, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
         let state = self.state.lock();
         let mut gaps = Vec::new();
+        // Events are divided into classes, each of which drops its oldest when it is full.
         for (class, until) in Class::ALL.into_iter().zip(state.store.dropped_until()) {
             // Zero means that nothing was dropped.
             if until >= since.max(1) {
@@ -281,6 +285,7 @@ impl History {
         let now = self.clock.monotonic();
         for id in nodes.into_iter().filter(|id| *id != self.node) {
             let why = match state.heard.get(&id).map(|heard| now - heard) {
+                // The node was heard from recently enough.
                 Some(..SILENT_MS) => continue,
                 Some(silent_ms) => format!(
                     "it has not reported since {} UTC",

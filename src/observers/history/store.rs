@@ -52,12 +52,14 @@ impl Store {
     /// Adds an event, and drops the oldest events of its class if the class exceeds its limit.
     /// Returns false if the event is stored already.
     pub(super) fn add(&mut self, event: &Event, json: Arc<str>, now: Millis) -> bool {
+        // An event is identified by the process (run) that has recorded it, and its number there.
         let id = (event.run, event.number);
         if self.events.contains_key(&id) {
             return false;
         }
 
-        // Without this cap, the events of a clock that is a year ahead would outlast all others.
+        // The oldest events are dropped first. Without this cap, the events of a node whose clock is
+        // a year ahead would outlast all others.
         let time = event.time.min(now);
         let class = event.class() as usize;
         let index = &mut self.classes[class];

@@ -121,8 +121,8 @@ impl Telemetry {
         let mut state = self.state.lock();
         let instance = state.instance(configs, client, now);
         let verdict = validate_push(instance, push, self.push_bytes_max, now);
-        // The client's state changes even if the push is refused. After these two errors it may ask
-        // for its subscription again at once.
+        // The client's state changes even if the push is refused. `terminating` marks its last push.
+        // After the two errors below, it may ask for its subscription again at once.
         instance.terminating = push.terminating;
         instance.must_ask = matches!(
             verdict,
@@ -140,7 +140,8 @@ impl Telemetry {
             .map_err(|_| ErrorCode::InvalidRecord)?;
         let points = otlp::decode(&unpacked).ok_or(ErrorCode::InvalidRecord)?;
 
-        // The pushed series are kept for as long as Kafka remembers a client.
+        // The pushed series are kept for as long as Kafka remembers a client: for three push
+        // intervals, and at least a minute.
         let keep_until = now + (3 * interval_ms).max(60_000);
         self.state.lock().series.store(client, points, keep_until);
         Ok(())
@@ -181,6 +182,7 @@ fn validate_push(
     push_bytes_max: usize,
     now: Millis,
 ) -> Result<Codec, ErrorCode> {
+    // The client has already sent its last push.
     if instance.terminating {
         return Err(ErrorCode::InvalidRequest);
     }

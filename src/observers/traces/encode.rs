@@ -56,8 +56,10 @@ fn attribute(key: &str, text: &str) -> Value {
 
 /// Encodes one request as a new trace: its own span, followed by the spans of its stages.
 fn encode_request(span: &Span, now: Now, random: &mut Random) -> Vec<Value> {
+    // `asked` describes the request and its sender, and `took` has its durations in microseconds.
     let asked = &span.asked;
     let took = span.took;
+    // A trace id has 16 bytes, and a span id 8.
     let trace_id = hex(&random.bytes());
     let span_id = hex(&random.bytes()[..8]);
     // The span starts when the request was ready, before it waited in the queue.

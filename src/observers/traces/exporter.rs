@@ -150,6 +150,8 @@ impl Sender {
         for mut pause in PAUSES.into_iter().map(Some).chain([None]) {
             match self.post(&export) {
                 Ok(answer) if (200..300).contains(&answer.status) => {
+                    // The collector may have refused some of the spans, which are not sent again.
+                    // Log those, and the number of spans that were dropped earlier.
                     self.log_refused(&answer);
                     return self.log_lost();
                 }
@@ -160,6 +162,8 @@ impl Sender {
                         self.settings.is_protobuf = !self.settings.is_protobuf;
                         continue;
                     }
+                    // Only a status that says that the collector is busy is worth another attempt.
+                    // Its `Retry-After` then replaces the pause, up to a limit.
                     if !BUSY.contains(&answer.status) {
                         break;
                     }

@@ -47,7 +47,8 @@ pub(super) fn export(json: &Value) -> Vec<u8> {
     message("", json)
 }
 
-/// Encodes the JSON object in the field `outer` as a message. An array becomes a repeated field.
+/// Encodes a JSON object as a protobuf message. An array becomes a repeated field. `outer` is the
+/// name of the field that holds the object, which is needed to look up the numbers of its fields.
 fn message(outer: &str, json: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in json.as_object().into_iter().flatten() {
@@ -61,6 +62,7 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
                 Kind::Message => (BYTES, message(name, value)),
                 Kind::Text => (BYTES, text.into()),
                 Kind::Id => (BYTES, from_hex(text).unwrap_or_default()),
+                // A varint has no content of its own. Its value is written below, after the tag.
                 Kind::Number => (VARINT, Vec::new()),
                 Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
             };

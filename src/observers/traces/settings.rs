@@ -112,6 +112,7 @@ impl Settings {
         }
         let url = variables.collector_url()?;
 
+        // The collector's certificate authority, in the form of Kafka's TLS settings.
         let mut tls = Map::new();
         if let Some(file) = variables.otlp("CERTIFICATE") {
             tls.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
@@ -119,9 +120,11 @@ impl Settings {
         }
 
         let timeout_ms = number(variables.otlp("TIMEOUT"), "OTEL_EXPORTER_OTLP_TIMEOUT", 10_000)?;
+        // BSP stands for OpenTelemetry's batch span processor. The numbers are the defaults.
         let delay_ms = variables.number("OTEL_BSP_SCHEDULE_DELAY", 5_000)?;
         let batch_max = variables.size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?;
         let queue_max = variables.size("OTEL_BSP_MAX_QUEUE_SIZE", 2_048)?.min(QUEUE_MAX);
+        // The fraction of the requests that is traced.
         let share =
             share(variables.get("OTEL_TRACES_SAMPLER"), variables.get("OTEL_TRACES_SAMPLER_ARG"))?;
 
