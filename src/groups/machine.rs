@@ -470,7 +470,8 @@ impl Machine for GroupMachine {
         step.set_timer(Timer::Expiry, self.settings.retention_check_interval_ms);
 
         // The offsets of a deleted topic were copied into records of this log (receipts). Pass
-        // those that were just loaded to the store on this broker's disk, where `vltava undo` looks.
+        // those that were just loaded to the store on this broker's disk, where `vltava undo`
+        // looks.
         self.store_receipts();
         // A topic with offsets may have been deleted while no coordinator ran. If `vltava undo`
         // deleted it, to restore an older topic of the same name, its consumers must join again.

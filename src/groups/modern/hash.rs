@@ -31,7 +31,8 @@ fn topic_hash(name: &str, image: &Image) -> i64 {
             .collect();
         racks.sort_unstable();
         for rack in racks {
-            // `put_text` writes the length after the text. Kafka's format also has it before a rack.
+            // `put_text` writes the length after the text. Kafka's format also has it before a
+            // rack.
             let units = i32::try_from(rack.encode_utf16().count()).unwrap_or(i32::MAX);
             bytes.extend(units.to_le_bytes());
             put_text(&mut bytes, rack);
