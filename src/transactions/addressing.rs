@@ -51,7 +51,8 @@ pub(super) fn build_requests(
             without_leader += 1;
         }
 
-        // For a leader that was not busy, `asked` now has just the partitions that were moved above.
+        // For a leader that was not busy, `asked` now has just the partitions that were moved
+        // above.
         for (leader, partitions) in &transaction.asked {
             if !busy_leaders.contains(leader) {
                 let marker = marker(image, transaction, coordinator_epoch, partitions);

@@ -395,8 +395,9 @@ impl Delivery {
         loop {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
-            // If this node no longer leads the shard, stop, but not while a request to a partition's
-            // leader is in flight. Otherwise a restarted shard could have the marker sent again.
+            // If this node no longer leads the shard, stop, but not while a request to a
+            // partition's leader is in flight. Otherwise a restarted shard could have the marker
+            // sent again.
             if self.is_done() || (!leads && self.leader_answers.is_empty()) {
                 return;
             }
