@@ -271,8 +271,8 @@ impl<'a> Acquisition<'a> {
     /// Returns the acquired range, or `None` if no record may be acquired.
     ///
     /// `self.taken` counts all records that this acquisition has taken. `self.portion` counts those
-    /// from the current batch, and has the limit for that batch. Sets `self.is_over` when a limit is
-    /// reached.
+    /// from the current batch, and has the limit for that batch. Sets `self.is_over` when a limit
+    /// is reached.
     fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
 

@@ -50,8 +50,8 @@ impl Choice {
                     continue;
                 };
 
-                // Only the oldest unfinished record of a key may be delivered. The key is noted even
-                // if this record cannot be delivered now, because it still blocks later ones.
+                // Only the oldest unfinished record of a key may be delivered. The key is noted
+                // even if this record cannot be delivered now, because it still blocks later ones.
                 let is_first_of_key = match fact.key {
                     Some(key) => busy_keys.insert(key),
                     None => true,

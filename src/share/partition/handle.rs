@@ -215,7 +215,8 @@ impl SharePartition {
         order: &AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let (mut state, now, settings) = self.lock_state();
-        // Deliver nothing if another leader, or a new state, may have replaced this share partition.
+        // Deliver nothing if another leader, or a new state, may have replaced this share
+        // partition.
         if self.is_over() {
             return Vec::new();
         }

@@ -61,8 +61,8 @@ pub(super) async fn open(
     // Read the state. If it covers records that the log has lost, rewind it.
     //
     // After an unclean election this leader may already have written new records at the lost
-    // offsets, so the log's end does not reveal the loss. Instead, find out whether the stored state
-    // is older than this leader. If so, it cannot rightly cover any record of this leader.
+    // offsets, so the log's end does not reveal the loss. Instead, find out whether the stored
+    // state is older than this leader. If so, it cannot rightly cover any record of this leader.
     let old_state_epoch =
         state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
     let mut stored = read(node, group, &replica, leader_epoch).await?;
@@ -99,7 +99,8 @@ pub(super) async fn open(
         node: node.clone(),
         settings,
         state: SharedState::new(machine, Writes::new(progress)),
-        // The requests that wait for records, and the signal that wakes the task that expires locks.
+        // The requests that wait for records, and the signal that wakes the task that expires
+        // locks.
         line: Default::default(),
         sooner: Default::default(),
         valid_in: leader_epoch.into(),
@@ -125,8 +126,8 @@ async fn may_continue(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
 ) -> Result<bool, ErrorCode> {
-    // `valid_in` is the leader epoch in which `former` delivers records. Each leader change begins a
-    // new epoch, so there was no other leader between two consecutive epochs.
+    // `valid_in` is the leader epoch in which `former` delivers records. Each leader change begins
+    // a new epoch, so there was no other leader between two consecutive epochs.
     if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
         return Ok(true);
     }
@@ -156,8 +157,8 @@ async fn may_continue(
         return Ok(false);
     }
 
-    // If epochs lie in between, one of their leaders that is cut off could still read the state, and
-    // so fence this broker. Reading the state now fences those leaders instead.
+    // If epochs lie in between, one of their leaders that is cut off could still read the state,
+    // and so fence this broker. Reading the state now fences those leaders instead.
     let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
@@ -311,7 +312,8 @@ async fn read(
         .ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(result.error_code)?;
     // The leadership may have moved during the read, without the share coordinator knowing it yet.
-    // With these arguments, `check_reader` returns the current leader epoch only if this broker leads.
+    // With these arguments, `check_reader` returns the current leader epoch only if this broker
+    // leads.
     if replica.check_reader(NONE, false) != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

@@ -241,13 +241,14 @@ impl SharePartition {
 
         let settings = self.settings.now(&self.node, &self.group);
         let mut state = self.state.lock();
-        // Where the next fetch would begin, to see afterwards whether records have become available.
+        // Where the next fetch would begin, to see afterwards whether records have become
+        // available.
         let before = state.machine.next_fetch_offset(&settings);
         let mut replies = Vec::new();
         for Write { mut changes, reply } in writes {
             match (reply, result) {
-                // A member's acknowledgement, which `stored` makes final or rolls back. Records that
-                // it gives up may now need dead letters.
+                // A member's acknowledgement, which `stored` makes final or rolls back. Records
+                // that it gives up may now need dead letters.
                 (Some(reply), _) => {
                     let letters = state.machine.stored(&changes, result.is_ok());
                     if result.is_ok() {
