@@ -228,8 +228,8 @@ async fn start_and_serve(
             tracing::info!(addresses = %in_brackets(addresses), "serving");
             notifier.serving(&running.addresses);
             ready(&running);
-            // The listeners accept on this thread, so it must not block any more. Its startup work on
-            // the directories is done, so mark it as a thread that must not wait for a disk.
+            // The listeners accept on this thread, so it must not block any more. Its startup work
+            // on the directories is done, so mark it as a thread that must not wait for a disk.
             vltava_runtime::blocking::set_serving(true);
         }
         // The supervision tree has ended by itself.

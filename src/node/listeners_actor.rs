@@ -158,7 +158,8 @@ async fn reload_security(
         }
     }
 
-    // A listener for nodes has kept its old settings, so the connections to other nodes keep theirs.
+    // A listener for nodes has kept its old settings, so the connections to other nodes keep
+    // theirs.
     if node_listener_refused {
         return;
     }
@@ -199,8 +200,8 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<ControllerTls
         // `rehearsal` tests the files before they are used for connections to controllers. It must
         // see each change of them, as the listeners do.
         let rehearsed = rehearsal.reload();
-        // If a listener for nodes has refused the new files, the connections to other nodes keep the
-        // old ones too. Otherwise this node would present a certificate that it refuses itself.
+        // If a listener for nodes has refused the new files, the connections to other nodes keep
+        // the old ones too. Otherwise this node would present a certificate that it refuses itself.
         if !node_listener_refused {
             log_reload("brokers", parts.routes.brokers.security.reload());
             log_reload(

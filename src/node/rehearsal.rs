@@ -96,8 +96,8 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
 
-    // If an LDAP directory is configured, try a search in it, and keep the error. LDAP settings that
-    // cannot be read are reported by the check of the listeners.
+    // If an LDAP directory is configured, try a search in it, and keep the error. LDAP settings
+    // that cannot be read are reported by the check of the listeners.
     let has_directory = config.originals().contains_key("ldap.java.naming.provider.url");
     let directory = if has_directory && let Ok(directory) = ldap_directory(config) {
         wait_for(directory.try_search()).err()

@@ -55,7 +55,8 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
         }
 
         // A reading is one committed offset, together with what is still unread after it. Collect
-        // the readings by the leader of their partition, and have each leader fill in the unread part.
+        // the readings by the leader of their partition, and have each leader fill in the unread
+        // part.
         let node = parts.clone();
         let mut by_leader =
             spawn_blocking(move || readings_by_leader(&node, groups)).await.unwrap_or_default();

@@ -220,8 +220,9 @@ impl Request {
                     first_formatted.get_or_insert(directory);
                 }
                 Ok(None) => {
-                    // Java reads the configuration file as Latin-1. So Kafka may have garbled a name
-                    // with UTF-8 characters, and have its data in a directory of that other name.
+                    // Java reads the configuration file as Latin-1. So Kafka may have garbled a
+                    // name with UTF-8 characters, and have its data in a directory of that other
+                    // name.
                     if let Some(advice) = misread::advice(files, directory) {
                         return Err(Failure::Terse(advice));
                     }

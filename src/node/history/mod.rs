@@ -135,7 +135,8 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
         audit_changes(parts);
         // If the groups' offsets are encrypted, events that name a group are marked as private.
         history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
-        // Store the new events. Those that may still be merged with later ones wait for a later tick.
+        // Store the new events. Those that may still be merged with later ones wait for a later
+        // tick.
         let includes_incomplete = false;
         history.collect(includes_incomplete);
         ticks.send_replace(());

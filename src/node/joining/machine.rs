@@ -129,8 +129,8 @@ impl Machine {
                 || agreeing > round.len() / 2
                 || (all_agree && has_listed_address(round, answer, &voters));
 
-            // Join, or else find the obstacle. A node that is one of the cluster's first voters joins
-            // without waiting for a leader, because the election may need its vote.
+            // Join, or else find the obstacle. A node that is one of the cluster's first voters
+            // joins without waiting for a leader, because the election may need its vote.
             let why = if let Some(expected) = &self.expected
                 && expected != id
             {
@@ -196,8 +196,8 @@ impl Machine {
         if founder_directory != self.me.directory_id {
             return Step::Wait(format!("{} has not begun the cluster yet", self.me.founder));
         }
-        // An address that several nodes share could lead each of them to itself, and each would begin
-        // a cluster. So a sole first controller must know that the address is its own.
+        // An address that several nodes share could lead each of them to itself, and each would
+        // begin a cluster. So a sole first controller must know that the address is its own.
         if voters.len() == 1 && !self.may_be_alone {
             return Step::Wait(format!(
                 "the only first controller is {}, and this one advertises another address",

@@ -113,8 +113,8 @@ pub async fn format_for_cluster(
     request
         .run(files, &mut std::io::sink())
         .map_err(|failure| Error::Config(failure.to_string()))?;
-    // `PROMISE_FILE` has kept the directory id until now, and `meta.properties` has it from here on.
-    // If the file cannot be removed, it is never read again, and the next start removes it.
+    // `PROMISE_FILE` has kept the directory id until now, and `meta.properties` has it from here
+    // on. If the file cannot be removed, it is never read again, and the next start removes it.
     let _ = files.remove(&dir.join(PROMISE_FILE));
     Ok(())
 }
@@ -137,7 +137,8 @@ fn check_unused(files: &dyn Files, config: &Config) -> Result<(), Error> {
 
     let dir = config.metadata_log_dir();
     let log = dir.join(format!("{METADATA_TOPIC}-0"));
-    // An interrupted formatting leaves the first snapshot behind, so that file alone is no sign of data.
+    // An interrupted formatting leaves the first snapshot behind, so that file alone is no sign of
+    // data.
     let first_snapshot = SnapshotId::BOOTSTRAP.file_name();
     let entries = files.list(&log).unwrap_or_default();
     if is_unformatted(files, &dir)

@@ -182,8 +182,8 @@ pub(super) fn recovered_image(
         delta.replay(&record)?;
     }
 
-    // Jump to an offset and an epoch that the lost quorum cannot have reached. `NUMBERS` and `EPOCHS`
-    // are the scales of the jumps, for offsets and ids and for epochs.
+    // Jump to an offset and an epoch that the lost quorum cannot have reached. `NUMBERS` and
+    // `EPOCHS` are the scales of the jumps, for offsets and ids and for epochs.
     let mut end_offset = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
     let mut epoch = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
     // The node's own metadata could not be read, so jump beyond what the names of its files show.

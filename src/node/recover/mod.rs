@@ -307,8 +307,8 @@ impl Checked {
         request: &Request,
     ) -> Result<Self, Error> {
         let files = &*environment.files;
-        // With `--rejoin`, a quorum exists elsewhere. The node only drops its own metadata, to fetch
-        // that quorum's, and needs no plan.
+        // With `--rejoin`, a quorum exists elsewhere. The node only drops its own metadata, to
+        // fetch that quorum's, and needs no plan.
         if request.rejoin {
             let (cluster_id, warning) = probe::find_leader(config, environment).await?;
             replacing::check_identity(files, config, &cluster_id, request.replace)?;

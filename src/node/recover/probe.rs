@@ -123,9 +123,10 @@ pub(super) async fn absent_brokers(
     let brokers = plan.image.cluster.brokers.values().filter(|broker| !voters.contains(&broker.id));
     let asked = brokers.map(async |broker| {
         let endpoint = broker.endpoint(&listener).or(broker.listeners.first())?;
-        // A controller may lack the brokers' credentials, so a failed connection does not prove that
-        // the broker is down. A refused login, or a connection that the broker closes or resets,
-        // shows that it runs. A timeout, or any other loss of the connection, counts as silence.
+        // A controller may lack the brokers' credentials, so a failed connection does not prove
+        // that the broker is down. A refused login, or a connection that the broker closes or
+        // resets, shows that it runs. A timeout, or any other loss of the connection, counts as
+        // silence.
         let error = pool.connection(&host_port(&endpoint.host, endpoint.port)).await.err()?;
         let is_silent = match error {
             ClientError::Disconnected(why) => {

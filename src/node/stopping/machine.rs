@@ -130,8 +130,8 @@ impl Machine {
     /// announced ("claimed") their own stop go down too. Returns `None` if stopping is safe.
     fn obstacle(&self, survey: &Survey, last_claim: NodeId) -> Option<String> {
         // If the whole cluster is being stopped, waiting would protect nobody. So once other nodes
-        // are seen stopping, or the quorum has no leader, the quorum is protected only while another
-        // voter still serves, and the partitions only while another broker does.
+        // are seen stopping, or the quorum has no leader, the quorum is protected only while
+        // another voter still serves, and the partitions only while another broker does.
         let cluster_may_be_stopping = self.others_are_stopping || survey.caught_up.is_none();
         let protects_quorum = !cluster_may_be_stopping || !self.serving_voters.is_empty();
         let protects_partitions = !cluster_may_be_stopping || !self.serving_brokers.is_empty();

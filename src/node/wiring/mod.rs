@@ -117,7 +117,8 @@ impl Features {
             tiering: remote
                 .and_then(|opened| opened.into_parts(context, routes, threads.start("tiering"))),
             tables: tables.map(|destination| {
-                // The request handlers must reach the Iceberg tables at the same place as their writers.
+                // The request handlers must reach the Iceberg tables at the same place as their
+                // writers.
                 context.tables.lake.get_or_init(|| destination.lake.clone());
                 tables::Parts { destination, thread: threads.start_yielding("tables") }
             }),

@@ -50,8 +50,8 @@ pub(super) fn writer(
         let now = table.deletions().stamp(&clock);
         let Some((replica, place_in_queue)) = replica.zip(queue.clone().try_acquire_owned().ok())
         else {
-            // This time is compared with those of deletions, which come from the controller's clock.
-            // That clock may be ahead, so the time is raised to that of the latest deletion.
+            // This time is compared with those of deletions, which come from the controller's
+            // clock. That clock may be ahead, so the time is raised to that of the latest deletion.
             table.miss_note(after_deletions(&image.load(), now));
             tracing::warn!(topic, "a note for undo cannot be kept: too many wait for the disk");
             return Weak::new();

@@ -35,9 +35,9 @@ impl Growth {
         // While the warning is raised, the limits are a fifth wider, so that it does not flap.
         let slack = if self.is_raised { 1.2 } else { 1.0 };
 
-        // Forecast on three time scales, with periods from seconds to an hour, and take the shortest
-        // scale that sees the disk fill up within its horizon, `ahead_ms`. A scale remembers its
-        // last few periods, each with the most free space that was seen in it.
+        // Forecast on three time scales, with periods from seconds to an hour, and take the
+        // shortest scale that sees the disk fill up within its horizon, `ahead_ms`. A scale
+        // remembers its last few periods, each with the most free space that was seen in it.
         let mut full_in_ms = None;
         for (periods, (period_ms, ahead_ms)) in self.periods.iter_mut().zip(SCALES) {
             match periods.back_mut() {

@@ -129,9 +129,9 @@ impl Leaders {
 type ByTopic<'a> = BTreeMap<&'a str, BTreeMap<PartitionId, (TopicIdPartition, &'a Wanted)>>;
 
 impl Asker {
-    /// Asks `leader` with ListOffsets for the end offsets of the partitions in `question`. Then asks
-    /// for the timestamps of the records that `question` names in them, as far as these lie before
-    /// the end. The answers go to `findings`.
+    /// Asks `leader` with ListOffsets for the end offsets of the partitions in `question`. Then
+    /// asks for the timestamps of the records that `question` names in them, as far as these lie
+    /// before the end. The answers go to `findings`.
     async fn ask(&self, leader: NodeId, question: &Question) -> Result<(), ErrorCode> {
         // The response names topics, and not their ids, so index the question by topic name.
         let mut topics = ByTopic::new();
