@@ -58,8 +58,8 @@ impl Store {
             return false;
         }
 
-        // The oldest events are dropped first. Without this cap, the events of a node whose clock is
-        // a year ahead would outlast all others.
+        // The oldest events are dropped first. Without this cap, the events of a node whose clock
+        // is a year ahead would outlast all others.
         let time = event.time.min(now);
         let class = event.class() as usize;
         let index = &mut self.classes[class];

@@ -121,8 +121,8 @@ impl Telemetry {
         let mut state = self.state.lock();
         let instance = state.instance(configs, client, now);
         let verdict = validate_push(instance, push, self.push_bytes_max, now);
-        // The client's state changes even if the push is refused. `terminating` marks its last push.
-        // After the two errors below, it may ask for its subscription again at once.
+        // The client's state changes even if the push is refused. `terminating` marks its last
+        // push. After the two errors below, it may ask for its subscription again at once.
         instance.terminating = push.terminating;
         instance.must_ask = matches!(
             verdict,
