@@ -79,11 +79,13 @@ async fn read_brokers(cluster: &mut Cluster) -> Result<ClusterState, ClientError
     })
 }
 
-/// Sends DescribeQuorum with `unknown_tags`, and stores the result in `seen.quorum`, which is `None`
-/// if no active controller has answered.
+/// Sends DescribeQuorum, and stores the result in `seen.quorum`, which is `None` if no active
+/// controller has answered. `unknown_tags` are the tagged fields by which the request asks for
+/// more than Kafka reports, such as the problems of the controllers.
 ///
-/// Brokers forward the request to the active controller. If the first broker cannot reach it, a few
-/// others are tried, because one such broker does not prove that no controller is active.
+/// Brokers forward the request to the active controller. One broker that cannot reach it does not
+/// prove that no controller is active. So there are two rounds, each with its own time limit: first
+/// one broker is asked, and if that finds no controller, a few others are asked concurrently.
 async fn ask_quorum(cluster: &mut Cluster, seen: &mut ClusterState, unknown_tags: UnknownTags) {
     let request = DescribeQuorumRequest { unknown_tags, ..quorum::request() };
     let mut brokers = seen.asked_brokers();

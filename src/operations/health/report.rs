@@ -32,6 +32,7 @@ impl ClusterState {
         self.describe_controllers(&mut text);
         self.describe_brokers(&mut text);
         self.describe_partitions(&mut text);
+        // The external services that are healthy, with one line for all nodes that agree.
         for (state, nodes) in self.services() {
             let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
             let _ = writeln!(text, "service       {state}, for nodes {}", nodes.join(", "));
@@ -51,6 +52,7 @@ impl ClusterState {
             let _ = writeln!(text, "node {:<8} {notice}", nodes.join(","));
         }
 
+        // What could not be judged, because the user lacks a permission.
         for why in self.unknown() {
             let _ = writeln!(text, "unknown       {why}");
         }

@@ -319,8 +319,10 @@ impl ClusterState {
         min_isr.min(partition.replica_nodes.len())
     }
 
-    /// Returns the worst thing that a partition lacks and why, or `None` if it is healthy.
+    /// Returns the worst thing that a partition lacks and why, or `None` if it is healthy. The
+    /// worst is to lack a leader, then `min.insync.replicas`, and then any in-sync replica.
     fn judge(&self, topic: &str, partition: &MetadataResponsePartition) -> Option<(Lack, String)> {
+        // The replicas that should be in the ISR and are not.
         let missing = self.missing(topic, partition);
         let min_isr = self.min_isr_of(topic, partition);
 

@@ -71,12 +71,18 @@ impl Sides {
     }
 
     /// Works out how far the switch has come. The state of either cluster may be slightly stale.
+    ///
+    /// The destination decides the outcome, so its stage is read first. Once it is `Serving` or
+    /// `Cancelled`, the switch is still unfinished until the source has caught up. If nothing is
+    /// unfinished in this direction, the result is `Opposed` while a switch runs the other way, and
+    /// otherwise `Idle`, with the serial number for the next switch.
     pub fn status(&self) -> SwitchStatus {
         if let Some(switch) = self.at_destination().cloned() {
             match switch.stage {
                 Stage::Awaiting => return SwitchStatus::Undecided(switch),
                 Stage::Opening => return SwitchStatus::Decided(switch),
-                // The destination is done, but steps are left at the source.
+                // The destination is done, but the source has yet to store the outcome, or to
+                // replace its fences with mirrors of the destination.
                 Stage::Serving
                     if self.source_lags(switch.serial)
                         || !self.fenced(switch.serial).is_empty() =>
@@ -90,8 +96,9 @@ impl Sides {
             }
         }
 
-        // No switch is under way in this direction, so any unfinished switch is the opposite one.
-        // So is one that has fenced topics at the destination. (Serial 0 is the fence of a failover.)
+        // No switch is under way in this direction, so any unfinished switch runs the other way.
+        // A fence at the destination shows such a switch too, since only a switch's source is
+        // fenced. A fence with serial number 0 does not count: it comes from a failover.
         let switches = self.at_source().into_iter().chain(self.at_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
         if switches.clone().any(|switch| switch.stage.is_under_way())

@@ -222,8 +222,10 @@ impl<'a> Switcher<'a> {
             return Ok(false);
         }
 
+        // Each cluster stores the switch under the id of the other cluster, which is the `peer`.
         let [source_id, destination_id] = sides.ids(serial);
-        // `Staying` is the stage in which the source takes writes again.
+        // `Staying` is the stage in which the source takes writes again. The name of the mirror
+        // link is left out of what the source stores.
         let staying = Switch { stage: Stage::Staying, link: String::new(), ..current.clone() };
         // A deliberate bug, which the simulator must find: the fences go before the cancellation.
         if is_planted("switch-lifts-fence-early") {
@@ -232,13 +234,14 @@ impl<'a> Switcher<'a> {
         let cancelled = Switch { stage: Stage::Cancelled, ..current.clone() };
         store(self.destination, &destination_id.peer, &cancelled).await?;
 
-        // If the source cannot go to `Staying`, it has used this serial number for a switch in the
-        // other direction, and has fenced nothing.
+        // The source cannot go to `Staying` if it has used this serial number for a switch in the
+        // other direction. Then it has fenced nothing for this switch, and is left alone.
         let source_may_stay = sides
             .at_source()
             .is_none_or(|switch| *switch == staying || staying.may_follow(Some(switch)));
         if source_may_stay {
             store(self.source, &source_id.peer, &staying).await?;
+            // If schemas were to move too, tell the source's schema registry that they stay.
             steps::set_registry(self.source, &current.terms, &source_id, Stage::Staying).await?;
         }
         Ok(true)

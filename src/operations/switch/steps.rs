@@ -153,13 +153,21 @@ impl Order {
 }
 
 impl Switcher<'_> {
-    /// Runs the steps up to the point of no return: fences the source, waits for its last records
-    /// and offsets to arrive, and stores at the destination that it will open.
+    /// Runs the steps up to the point of no return:
+    ///
+    /// 1. Stores `Awaiting` at the destination, and rehearses the switch while writes go on.
+    /// 2. Stores `Leaving` at the source, and reads its transactional producers.
+    /// 3. Fences the source's topics, and checks that the source has not changed meanwhile.
+    /// 4. Waits for the last records and group offsets to arrive at the destination.
+    /// 5. Stores `Opening` at the destination, which is the decision to open.
+    ///
+    /// Returns the final end offsets and the producers, which `finish` hands to the destination.
     pub(super) async fn decide(
         &mut self,
         sides: &mut Sides,
         order: &Order,
     ) -> Result<Arrived, ClientError> {
+        // Each cluster stores the switch under the id of the other cluster, which is the `peer`.
         let [source_id, destination_id] = sides.ids(order.serial);
         store(self.destination, &destination_id.peer, &order.switch_at(Stage::Awaiting)).await?;
         // An earlier attempt may have brought the source to `Leaving` already.
@@ -168,9 +176,11 @@ impl Switcher<'_> {
             (self.tell)("the destination is ready; the source lets its open transactions end");
             store(self.source, &source_id.peer, &order.switch_at(Stage::Leaving)).await?;
         }
+        // If schemas move too, the schema registry must know the stage as well.
         set_registry(self.source, &order.terms, &source_id, Stage::Leaving).await?;
         let producers = self.fetch_producers(sides, &source_id).await?;
 
+        // Writes are refused from here on. The time is kept to report how long that has lasted.
         self.fenced_at.get_or_insert_with(Instant::now);
         let topics = order.topics.iter().map(|topic| (topic, Vec::new()));
         change_topics(self.source, "fence", &source_id, topics).await?;
@@ -185,6 +195,7 @@ impl Switcher<'_> {
             Ok(())
         })
         .await?;
+        // Clients that move to the destination would miss a topic that stays behind.
         if let Some(topic) = sides.left_behind(&order.topics).first()
             && order.terms.moves_clients
         {
@@ -201,9 +212,12 @@ impl Switcher<'_> {
             ));
         }
 
+        // The source's coordinators may have had elections since the rehearsal. The destination's
+        // coordinator epochs need no lead over theirs any more, but must not be lower.
         let least_lead = 0;
         self.raise_coordinators(sides, order, least_lead).await?;
         let ends = self.await_records(sides, order).await?;
+        // The last round of the sync also waits for the offsets that transactions commit.
         let is_last_round = true;
         sync(self.destination, &order.link, is_last_round).await?;
 
@@ -235,9 +249,11 @@ impl Switcher<'_> {
     }
 
     /// Makes sure that the epochs of the destination's transaction coordinators are at least `lead`
-    /// above the highest at the source, because a partition ignores a coordinator whose epoch is
-    /// lower than one that it has seen. Does nothing unless clients move and the source has
-    /// transaction coordinators.
+    /// above the highest at the source.
+    ///
+    /// A partition ignores a coordinator whose epoch is lower than one that it has seen, and the
+    /// mirrored partitions have seen the epochs of the source's coordinators. Does nothing unless
+    /// the clients move to the destination and the source has transaction coordinators.
     async fn raise_coordinators(
         &mut self,
         sides: &mut Sides,
@@ -256,13 +272,15 @@ impl Switcher<'_> {
         }
 
         retry(async || {
-            // Raise the epochs by a whole jump, which leaves room for more elections at the source.
+            // Aim at `EPOCH_JUMP` above the source, which is more than `lead`, so that further
+            // elections at the source do not make another raise necessary.
             let epoch_min =
                 [("epoch.min", Some(source_epoch.saturating_add(EPOCH_JUMP).to_string()))];
             if sides.destination.coordinator_epochs.is_empty() {
                 // Looking for a coordinator creates the topic of the transaction state.
                 self.destination.coordinator(CoordinatorKind::Transaction, SWITCH).await?;
             }
+            // The order to raise the epochs travels as the setting of a special config resource.
             let raise = resource_with((mirror_resource::SWITCH, ""), "coordinators", epoch_min);
             send(self.destination, raise).await?;
 
@@ -324,6 +342,7 @@ impl Switcher<'_> {
     ) -> Result<(), ClientError> {
         let [source_id, destination_id] = sides.ids(order.serial);
         // A resumed switch takes its topics from the source's fences, and that view may be stale.
+        // So compare them with the checksum of all topics that is stored in the switch's terms.
         if stage == Stage::Opening && super::checksum_of(&order.topics) != order.terms.topics {
             return Err(refusal("The source does not show all fenced topics."));
         }
@@ -347,6 +366,7 @@ impl Switcher<'_> {
             (topic, parameters.collect())
         });
         change_topics(self.destination, "open", &destination_id, ends).await?;
+        // Hand the source's transactional producers to the destination's coordinators.
         if order.terms.moves_clients {
             for chunk in producers.chunks(PRODUCERS_MAX) {
                 let count = sides.destination.coordinator_epochs.len();
@@ -359,8 +379,10 @@ impl Switcher<'_> {
         // Clients are redirected only once every leader at the destination takes writes.
         self.await_leaders(sides, order).await?;
         store(self.source, &source_id.peer, &order.switch_at(Stage::Left)).await?;
+        // Note for how long writes were refused, unless an earlier attempt has done so.
         self.refused_for = self.refused_for.or(self.fenced_at.map(|since| since.elapsed()));
         (self.tell)("the destination takes writes");
+        // If schemas move too, the schema registry must know the stage as well.
         set_registry(self.destination, &order.terms, &destination_id, Stage::Serving).await?;
 
         self.reverse_mirrors(order, &source_id).await
@@ -377,6 +399,7 @@ impl Switcher<'_> {
         let entries = vec![("link", order.reverse_link.clone()), (TRUNCATE, true.to_string())];
         let topics = order.topics.iter().map(|topic| (topic, entries.clone()));
         change_topics(self.source, "start", source_id, topics).await?;
+        // Wait until the source shows that none of the switch's fences is left.
         retry(async || {
             let source = questions::side(self.source).await?;
             if source.topics.values().any(|topic| topic.fence.as_ref() == Some(source_id)) {

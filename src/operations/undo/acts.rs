@@ -238,6 +238,8 @@ impl Survey {
         entries.extend(self.delete_records_entries(&restorations));
         entries.extend(self.offset_entries());
         entries.sort_by_key(|entry| entry.time);
+        // Undoing an act can cause further acts. Mark those as steps of an undo, and mark the acts
+        // that they take back as undone.
         mark_steps(&mut entries);
 
         // A change of limits cannot be undone once its topic is gone. Go from new to old, so that
@@ -245,7 +247,8 @@ impl Survey {
         let mut deleted = BTreeSet::new();
         for Entry { subject, remark, kind, .. } in entries.iter_mut().rev() {
             match kind {
-                // A topic that undo has restored, or has only moved aside, does not count as gone.
+                // A topic does not count as gone if undo has restored it, or if undo has deleted
+                // it only to free its name, and brings its records back under `moves_to`.
                 Kind::Topic(lost) if lost.restored.is_none() && lost.moves_to.is_none() => {
                     deleted.insert(subject.clone());
                 }
@@ -302,6 +305,7 @@ impl Restorations<'_> {
         held: Vec<(NodeId, &UndoFolder)>,
         deleted: Option<Millis>,
     ) -> Lost {
+        // When the topic first lost records from the start of its logs. A deleted topic has `None`.
         let since = if deleted.is_none() {
             held.iter().map(|(_, held)| held.note.since).min()
         } else {
@@ -311,6 +315,7 @@ impl Restorations<'_> {
         for (broker, held) in held {
             copies.entry(held.note.partition).or_default().push((broker, held.clone()));
         }
+        // The best copy is above all one that is known to have all committed records.
         for partition_copies in copies.values_mut() {
             partition_copies.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held)));
         }
@@ -326,6 +331,8 @@ impl Restorations<'_> {
         let restored = restorations
             .last()
             .map(|(key, name, source)| ((*key).to_owned(), (*name).to_owned(), (*source).clone()));
+        // Undo may itself have deleted this topic, to give its name back to a restored one. That
+        // restoration has recorded the name under which this topic's records are to return.
         let moves_to = self.moves.get(&topic.id).and_then(|source| source.namesake_as.clone());
         let time = deleted.or(since).unwrap_or_default();
         Lost {
@@ -376,10 +383,13 @@ impl Survey {
     /// ACLs. An act is listed while it is within the window, or while records of it are kept.
     fn metadata_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
         let (now, window_ms) = self.time_and_window();
+        // The kept folders, by act and then by topic name. The key of an act in this map is the id
+        // of the deleted topic, or the metadata key of the change of limits.
         let mut by_act = self.folders_by_act();
 
         let mut entries = Vec::new();
         let mut acls_by_request = BTreeMap::new();
+        // The acts are taken from the answer of the broker with the newest metadata.
         for (key, act) in &self.newest().acts {
             let is_recent = now.saturating_sub(act.time) <= window_ms;
             match &act.change {
@@ -388,6 +398,8 @@ impl Survey {
                     let folders = by_topic.into_values().flatten().collect();
                     let lost = restorations.lost(topic, folders, Some(act.time));
                     if is_recent || !lost.copies.is_empty() {
+                        // If no copy is known, the entry mentions the folders whose notes cannot
+                        // be read, since a copy may be among them.
                         entries.push(self.with_unreadable(restorations.deletion(key, act, lost)));
                     }
                 }
@@ -417,6 +429,7 @@ impl Survey {
                         acls_by_request.entry(request).or_insert((act, Vec::new()));
                     request_acls.extend(removed.iter().cloned());
                 }
+                // An old removal of ACLs has expired, and a restoration destroys nothing.
                 Change::Acls(_) | Change::Restored(..) => {}
             }
         }
@@ -494,6 +507,7 @@ impl Survey {
             // Count both the records that are kept and those that brokers have given up.
             let records = counted(lost.records() + lost.given_up(), "record");
             let what = format!("topic {name}: {records} deleted{}", not_kept(lost.given_up()));
+            // The controller has no key for this act, so its id is derived from this text.
             let identity = format!("{name} {since} {who}");
             entries.push(new_entry(&identity, since, who, name, what, Kind::Records(lost)));
         }

@@ -76,24 +76,31 @@ impl Survey {
         unknown
     }
 
-    /// Returns a line for each way in which partitions may have lost records from the start of
+    /// Returns a warning for each way in which partitions may have lost records from the start of
     /// their logs without any note saying so. `name` is the topic that is to get the records.
+    ///
+    /// A partition without a note usually has lost nothing. But its note may also be missing,
+    /// because a replica is new or absent, or because a broker keeps no notes for that time.
     fn unnoted_differences(&self, lost: &Lost, name: &str) -> Vec<String> {
         let topic = &lost.topic.name;
         let mut notes = lost.copies.values().flatten().map(|(_, held)| &held.note);
         let is_by_changed_limit = notes.any(|note| matches!(note.cause, Cause::Limits(_)));
 
         let unknown = if is_by_changed_limit {
-            // Each replica notes a changed limit, so one replica with its note is enough. So is a
-            // copy that accounts for all offsets from 0, since nothing can have come before it.
+            // A changed retention or cleanup policy deletes on every replica, and each writes a
+            // note. So a partition is in doubt only if all its replicas may lack the note.
             let mut partitions = self.unknown_to_all(topic, lost.time);
+            // Even then it is not in doubt if a copy accounts for all offsets from 0, since nothing
+            // can have been lost before them. `given_up` counts the offsets just before the copy's
+            // start that the act has deleted too, and that are no longer kept.
             partitions.retain(|partition| {
                 let mut copies = lost.copies.get(partition).into_iter().flatten();
                 copies.all(|(_, held)| held.note.start > held.given_up)
             });
             partitions
         } else {
-            // Only the leader notes a DeleteRecords request, and any replica may have been that.
+            // Only the leader notes a DeleteRecords request, and any replica may have been the
+            // leader. So a partition without a copy is in doubt if any replica may lack the note.
             self.unnoted(lost.time)
                 .filter(|replica| replica.topic == *topic)
                 .map(|replica| replica.partition)
@@ -159,6 +166,7 @@ impl Survey {
                 ));
             }
         }
+        // `others` are the brokers that do not support undo.
         for broker in &self.others {
             lines.push(format!("groups may lack their offsets: broker {broker} runs Kafka or an earlier release, and keeps none"));
         }
@@ -168,7 +176,7 @@ impl Survey {
             }
         }
 
-        // A group that is noted without any position stands for a note that could not be read.
+        // A broker that cannot read a group's kept offsets reports the group without any offset.
         for (broker, held) in self.held().filter(|(_, held)| held.note.since >= lost.time) {
             let Cause::Offsets(groups) = &held.note.cause else { continue };
             lines
@@ -230,8 +238,8 @@ impl Survey {
 
         let mut latest = BTreeMap::new();
         for (group, position) in positions {
-            // An offset that was committed without a topic id is matched by name alone, unless undo
-            // has given that name to another topic.
+            // An offset that was committed without a topic id is matched by name alone. That is
+            // not safe if undo has given the name to another topic, which `moves_to` shows.
             let has_id = !position.topic_id.is_zero();
             let is_of_lost_topic = position.topic == lost.topic.name
                 && (position.topic_id == lost.topic.id || (!has_id && lost.moves_to.is_none()));

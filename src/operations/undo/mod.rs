@@ -116,10 +116,14 @@ impl Survey {
         lines
     }
 
-    /// Asks each broker once what it has kept for undo, and for traces of the topic `traced`. Fails
-    /// if the user lacks the permission, or if no broker that supports undo answers.
+    /// Asks each broker once what it has kept for undo. With `traced`, the brokers also report
+    /// where they still have deleted records of that topic, which a purge needs to know.
+    ///
+    /// A broker that does not answer is listed in the survey's `gaps`. Fails if the user lacks the
+    /// permission, or if no broker that supports undo answers.
     async fn ask(cluster: &mut Cluster, traced: Option<&str>) -> Result<Self, ClientError> {
         let mut brokers = cluster.registered().await?.brokers;
+        // The survey lists the fenced brokers last. They are not asked.
         brokers.sort_by_key(|broker| (broker.is_fenced, broker.broker_id));
         // The question travels in a tagged field of a DescribeLogDirs request for no topics.
         let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
@@ -147,6 +151,7 @@ impl Survey {
                 answer.error_code,
                 Some("undo needs Alter on the cluster".to_owned()),
             )?;
+            // A response without the tagged field comes from Kafka or an earlier release.
             survey.add(id, answer.unknown_tags.get(tag::UNDO));
         }
 

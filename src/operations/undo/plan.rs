@@ -108,6 +108,7 @@ impl Plan {
             // The offsets have been given back once, so nothing is left to do.
             (Kind::Offsets(_), None) if entry.is_undone => {}
             (Kind::Offsets(lost), None) => plan.plan_offsets(cluster, lost).await?,
+            // What remains are the cases in which the user has chosen a name that cannot apply.
             _ => {
                 return Err(refusal(
                     "--as is only for an act that has deleted the records of exactly one \
@@ -171,6 +172,7 @@ impl Plan {
                 .and_then(|config| config.value.as_ref());
             if present == after.as_ref() {
                 self.lines.push(format!("Set {key} back to {}.", value(before.as_ref())));
+                // Warn if the earlier value is the stricter one, and so deletes records itself.
                 self.doubts.extend(deletes_more(cluster, limits, config_source, key).await);
                 reverted.push((key, before.as_ref()));
             } else if present != before.as_ref() {
@@ -250,6 +252,9 @@ impl Plan {
     /// Restores the settings, the ACLs and the offsets, and then the records. Plans again after each
     /// round of restored topics, until nothing is left to create. Returns the descriptions of the
     /// steps that these later plans have added.
+    ///
+    /// Changing settings or offsets can be an act itself. So these requests carry a `signature`:
+    /// tagged fields that mark them as steps of this undo, and not as another mistake.
     async fn carry_out(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         if let Some(change) = &self.settings {
             let mut request = settings::alter_request(vec![change.clone()]);
@@ -278,7 +283,12 @@ impl Plan {
         self.restore_topics(cluster).await
     }
 
-    /// Restores the plan's topics in rounds, and returns the steps that were not in the plan.
+    /// Restores the plan's topics, and returns the steps that turned out to be needed besides those
+    /// in the plan.
+    ///
+    /// Restoring a topic can leave more to do: if another topic had taken its name, that topic's
+    /// records must return under another name next. So each round ends by planning again, until a
+    /// plan has no topic left to create.
     async fn restore_topics(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         // Until it was set back, a limit may have deleted more records than this plan knows of.
         let mut newer_plan =
@@ -354,6 +364,7 @@ async fn deletes_more(
     let synonyms = &described.iter().find(|config| config.name == key)?.synonyms;
 
     // Where the limit is not set at this level, it is inherited from the next more general level.
+    // Kafka numbers the config sources from the most specific to the most general.
     let inherited = synonyms
         .iter()
         .filter(|synonym| synonym.source > config_source)

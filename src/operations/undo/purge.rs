@@ -98,7 +98,8 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
         return Err(refusal(format!("{topic:?} is not the name of a topic")));
     }
 
-    // Each replica of the existing topic must reach the highest log start offset of its partition.
+    // If the topic exists, a replica that has not deleted as far as the others still has deleted
+    // records. So find the highest log start offset of each partition, which all must reach.
     let initial = Survey::take(cluster, Some(topic)).await?;
     let existing = initial.newest().topics.iter().find(|existing| existing.name == topic);
     let mut starts = BTreeMap::<PartitionId, Offset>::new();
@@ -126,14 +127,19 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
         let mut unproved = Vec::from_iter(
             unaware.map(|(id, _)| format!("broker {id} has not received the order")),
         );
+        // Also unproved are the traces that are left, and the replicas that have yet to delete.
         unproved.extend(survey.traces().into_iter().chain(lagging(&survey, existing, &starts)));
+        // `again` sleeps before the next survey, and returns `false` once the time is over.
         if !unproved.is_empty() && pause.again().await {
             continue;
         }
+        // Add what waiting would not settle: brokers that cannot be asked or cannot purge, and
+        // records that may be outside the brokers, as in an object store.
         unproved.extend(beyond_reach(&survey, topic));
 
-        // Withdraw this order and earlier ones for the topic. But this order stays for a broker that
-        // could not be asked or still has traces. One that cannot purge at all gains nothing from it.
+        // Withdraw this order and the earlier ones for the topic. But keep this order if a broker
+        // could not be asked or still has traces, so that the broker obeys it later. A broker that
+        // cannot purge at all is no reason to keep it.
         let keeps_order =
             !unproved.is_empty() && (!survey.gaps.is_empty() || !survey.traces().is_empty());
         let to_withdraw: Vec<_> = initial

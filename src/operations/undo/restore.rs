@@ -87,6 +87,8 @@ impl Plan {
         // Records from the start of a log cannot return into their own topic, so they get a new one.
         let default_name =
             if lost.since.is_some() { format!("{old_name}-restored") } else { old_name.clone() };
+        // The topic's name is, in this order: that of the earlier restoration, the user's choice,
+        // the interim name if the lost topic is itself a namesake, or the default.
         let name = earlier
             .map(|(name, _)| name)
             .or(names.records.as_ref())
@@ -102,12 +104,14 @@ impl Plan {
 
         match earlier {
             Some((_, source)) => {
-                // The earlier run may have ended before the partitions were readable, or their copy was lost.
+                // Check again that the records are readable: the earlier run may have ended before
+                // they were, or their copy may have been lost.
                 let partitions = (0..).take(lost.topic.partitions);
                 restore.ends.extend(partitions.map(|partition| {
                     (TopicPartition::new(&name, partition), source.end(partition))
                 }));
                 self.lines.push(format!("The records of {old_name} have returned as {name}."));
+                // `gaps` names the brokers and disks that could not be asked.
                 self.doubts.extend(
                     survey
                         .gaps
@@ -141,8 +145,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Fills in the request that creates the topic of `restore`, and adds its steps and doubts to
-    /// the plan.
+    /// Builds the CreateTopics request for the topic of `restore`, and stores it there, together
+    /// with the end offsets that the new partitions must reach. Describes the steps in the plan's
+    /// `lines`, and what would be missing or exposed in its `doubts`. Creates nothing yet.
     async fn create(
         &mut self,
         cluster: &mut Cluster,
@@ -158,12 +163,14 @@ impl Plan {
         // `other_name` is a topic in which records end up under a name that they did not have. That
         // matters because permissions go by name.
         let mut other_name = if *name == topic.name { None } else { Some(name.clone()) };
+        // A deleted topic that returns under its own name may find a namesake in its place.
         if since.is_none() && other_name.is_none() {
             let (exists, interim) = namesake(cluster, name, names).await?;
             if exists {
                 self.lines.push(format!(
                     "A topic {name} exists again. Move its records to {interim}, and have its consumers join again."
                 ));
+                // The deleted topic hides fields from some readers by `masked.tags`.
                 if lost.is_masked() {
                     self.doubts
                         .push(format!("{interim} will have no masked fields, unlike {name}"));
@@ -176,7 +183,8 @@ impl Plan {
 
         let (request, warnings) = checked_request(cluster, survey, lost, name, source).await?;
         self.doubts.extend(survey.differences(lost, name).into_iter().chain(warnings));
-        // If it is unknown whether the cluster has an authorization policy, assume that it has.
+        // An authorization policy may give other users access under the other name. If it is
+        // unknown whether the cluster has such a policy, assume that it has.
         if let Some(other) = other_name
             && acls::has_policy(cluster).await.unwrap_or(true)
         {
@@ -200,6 +208,8 @@ impl Plan {
             ),
         });
 
+        // A transaction that was open when the topic was deleted has ended elsewhere since. It
+        // gets the same outcome in the restored topic.
         let outcomes = survey.transactions(lost);
         for (is_committed, verb) in [(true, "Commit"), (false, "Abort")] {
             let count = outcomes.values().filter(|outcome| **outcome == Some(is_committed)).count();
@@ -264,12 +274,14 @@ fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> 
         }
     }
 
-    // The new topic begins with a leader epoch above that of any restored record.
+    // The new topic begins with a leader epoch above that of any restored record. The margin allows
+    // for elections in the old topic between this plan and the copying of its records.
     let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);
 
     let partitions = (0..).take(topic.partitions);
     let ends = partitions.map(|partition| restored_end(lost, partition).unwrap_or(0)).collect();
+    // The producers whose open transactions are to be committed. All others are aborted.
     let committed =
         survey.transactions(lost).into_iter().filter(|(_, outcome)| *outcome == Some(true));
     let mut source = Source {
@@ -279,10 +291,13 @@ fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> 
         epoch,
         ends,
         committed: committed.map(|(producer_id, _)| producer_id).collect(),
+        // By this count the controller refuses one of two commands that run at once.
         times_restored: Some(lost.times_restored),
         ..Source::default()
     };
 
+    // The source is sent as the value of a setting, whose length is limited. Leave room for the
+    // name of an interim topic, which is filled in later.
     if encode(&source).len() > Source::BYTES_MAX - 2 * STEM_BYTES_MAX {
         // With thousands of long partitions, there is only room to say which have records: 1 or 0.
         for end in &mut source.ends {
@@ -310,8 +325,8 @@ async fn checked_request(
         CreateTopicsRequest { validate_only, ..topics::create_request(vec![topic], TIMEOUT_MS) }
     };
 
-    // The controller sends its warnings as POLICY_VIOLATION. Asking again without them shows
-    // whether it has a real objection too.
+    // Asked for its warnings, the controller sends them as the error POLICY_VIOLATION, which may
+    // hide a real objection. So in that case validate once more, without asking for warnings.
     let validate_only = true;
     let with_warnings = Source { asks_warnings: true, ..source.clone() };
     let mut checked = cluster.call(&request(&with_warnings, validate_only)).await;
@@ -369,8 +384,9 @@ fn assign(
     let mut assignments = Vec::new();
     for partition in (0..).take(lost.topic.partitions) {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
-        // Skip a broker that no longer has a replica of the existing topic, but only the note on
-        // its lost records: it may have been drained on purpose.
+        // If the topic still exists, a copy lists the partition's replicas. An empty list means
+        // that this broker has only kept the lost records, and is no replica any more. Skip it,
+        // because it may have been drained on purpose.
         let copies =
             copies.iter().filter(|(_, held)| lost.since.is_none() || !held.replicas.is_empty());
 
@@ -410,8 +426,9 @@ impl Restore {
     /// groups their offsets back.
     pub(super) async fn execute(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         if let Some(request) = &self.request {
-            // Send the offsets ahead, so that the coordinator commits them at the moment when the
-            // topic returns. Errors are ignored: a Kafka coordinator refuses them, and gets them below.
+            // Send the offsets before the topic is created. The coordinator holds them, and commits
+            // them at the moment when the topic returns. Errors are ignored: an Apache Kafka
+            // coordinator refuses such offsets, and gets them by the second commit below.
             for (group, positions) in &self.groups {
                 let is_ahead = true;
                 let committing = commit(cluster, group, positions, self.tags(is_ahead));
@@ -451,6 +468,8 @@ impl Restore {
     /// Waits until the end offset of each partition has reached that of its kept records.
     async fn until_readable(&self, cluster: &mut Cluster) -> Result<(), ClientError> {
         let times = self.ends.keys().map(|partition| (partition.clone(), LATEST)).collect_map();
+        // Without a request, an earlier run has created the topic and has already waited for it, so
+        // the time limit is shorter.
         let mut pause = Pause::until(if self.request.is_some() {
             READABLE_WITHIN
         } else {

@@ -101,9 +101,9 @@ impl Answer {
 
     /// Formats the answer for a person: the state, each cause, and the history.
     pub fn text(&self) -> String {
-        // `OnOneLine` keeps names that clients have chosen from breaking a line. A state may have
-        // further lines of its own, which are indented: that of the healer (the automatic
-        // replacement of lost replicas) does.
+        // Names that clients have chosen could contain line breaks, which `OnOneLine` keeps out of
+        // the output. But the state may have indented lines of its own, as that of the automatic
+        // replacement of lost replicas has. So split the state there, and treat each line alone.
         let lines = self.state.split("\n  ").map(|line| OnOneLine(line).to_string());
         let mut text = format!("{}\n", Vec::from_iter(lines).join("\n  "));
 

@@ -27,7 +27,8 @@ pub async fn recall(
             break;
         };
         for event in answer.events {
-            // An event that had no room for all of its topics may not concern this one.
+            // An event that had no room to name its topics matches a question for any topic.
+            // Leave it out, since it may not concern the topic that was asked for.
             let is_sure = !is_of_topic || !event.topics.is_empty();
             if event.kind == Kind::Gap || (is_sure && is_wanted(&event)) {
                 events.push(event);
@@ -35,6 +36,8 @@ pub async fn recall(
         }
     }
 
+    // Several questions can return the same event. An event is identified by the process that has
+    // recorded it (`run`), and its number within that process.
     events.sort_by_key(|event| (event.time, event.run, event.number));
     events.dedup_by_key(|event| (event.run, event.number));
     events

@@ -60,6 +60,9 @@ pub(super) fn is_decided(facts: &Facts) -> bool {
 }
 
 /// Explains the lag of a group, the partitions with the largest lag first.
+///
+/// Each `Cause` has evidence (`seen`) and advice (`next`). `Answer::because` merges causes with the
+/// same text, so a cause that many partitions share is listed once, with the evidence of each.
 pub(super) fn explain(facts: &Facts) -> Answer {
     let mut answer = Answer::new(state(facts));
 
@@ -162,6 +165,15 @@ fn state(facts: &Facts) -> String {
 }
 
 /// Finds why the group is behind in `partition`. Returns `None` if the lag is normal.
+///
+/// The cases, in the order in which they are checked:
+///
+/// 1. No consumer reads the partition.
+/// 2. The group has read up to an open transaction. That is normal unless it lasts too long.
+/// 3. The group's latest commit had all but the newest records, which is normal.
+/// 4. The commits are too close together to measure a pace, so only the age of the lag counts.
+/// 5. The group reads faster than producers write. That is reported only if the lag is overdue.
+/// 6. The group reads no faster than producers write.
 fn find_cause(facts: &Facts, partition: &TopicPartition, reading: &Reading) -> Option<Cause> {
     let Some(reader) = facts.reader(reading) else { return Some(unread(facts)) };
     let is_overdue = reading.is_overdue(facts.patience_ms);
@@ -196,7 +208,8 @@ fn find_cause(facts: &Facts, partition: &TopicPartition, reading: &Reading) -> O
         );
     }
 
-    // A sample sees a commit up to a second late, so reading up to a quarter less proves nothing.
+    // A sample sees a commit up to a second late, so the measured pace is imprecise. The group
+    // counts as too slow only if it has read over a quarter less than was written, or is overdue.
     if !is_overdue && read >= written - written / 4 {
         return None;
     }

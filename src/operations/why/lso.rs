@@ -59,7 +59,11 @@ impl Known {
     }
 }
 
-/// Explains the last stable offset of a partition.
+/// Explains the last stable offset of the partition `facts.place`.
+///
+/// The answer has no cause if the LSO is at the end of the log, if it has moved while the facts
+/// were collected, or if it is held by a young transaction. Otherwise the cause is the open
+/// transaction, or, if none is open, an end marker that is not replicated yet.
 pub(super) fn explain(facts: &Facts) -> Answer {
     let Facts { place, stable, end, now, .. } = facts;
     if stable >= end {
@@ -84,7 +88,8 @@ pub(super) fn explain(facts: &Facts) -> Answer {
         );
     };
 
-    // A young transaction that its coordinator looks after is normal.
+    // A transaction is normal if its coordinator will end it in this partition, and if it is younger
+    // than both its own time-out and `usual_ms`, the age from which transactions are reported.
     if let Some(known @ Known { since: Some(since), .. }) = &open.known
         && known.will_be_ended()
         && now - since < facts.usual_ms.min(known.timeout_ms)
@@ -116,13 +121,16 @@ fn orphan_cause(facts: &Facts, open: &Open) -> Cause {
         None => "no coordinator lists a transaction of this producer".to_owned(),
     };
 
+    // Coordinators list only the transactions that the user may describe. Unless this user is sure
+    // to see all, the transaction's absence proves nothing.
     if open.known.is_none() && !facts.sees_all {
         return Cause::new("a transaction is open, and its state is unknown").seen(why).next(
             "ask as a user who may describe all transactional ids, while all coordinators run",
         );
     }
 
-    // No coordinator lets a transaction live longer than the maximum time-out.
+    // No coordinator lets a transaction live longer than the maximum time-out. So once that time
+    // has passed since its last write, the transaction is certain to hang.
     let left_ms =
         open.last_write.saturating_add(TRANSACTION_TIMEOUT_MAX_MS).saturating_sub(facts.now);
     if open.known.is_none() && left_ms > 0 {

@@ -46,6 +46,7 @@ pub async fn lag(
     time: RangeInclusive<Duration>,
 ) -> Result<Answer, ClientError> {
     let mut facts = list_partitions(cluster, group).await?;
+    // How long a record may wait for its commit before its partition counts as overdue.
     facts.patience_ms = millis(PATIENCE.max(*time.end()));
 
     let began = Instant::now();
@@ -65,7 +66,8 @@ pub async fn lag(
         find_voids(cluster, &mut facts).await;
     }
 
-    // Explain the transactions at which the group waits, the most pressing ones first.
+    // Where the group has read up to an open transaction, find out why that is still open. Only a
+    // few partitions are examined: the overdue ones first, and then those with the largest lag.
     let mut waiting =
         Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.is_at_transaction()));
     waiting.sort_by_key(|(_, reading)| (!reading.is_overdue(facts.patience_ms), -reading.lag()));
@@ -75,6 +77,7 @@ pub async fn lag(
             facts.transactions.insert(partition.clone(), answer.causes);
         }
     }
+    // Append the recent events that concern the group to the explanation.
     Ok(explain(&facts).after(&history(cluster, &facts).await))
 }
 
@@ -129,7 +132,8 @@ async fn sample(
         ])
     });
     let [starts, stables, ends, recent] = asking.await?;
-    // The commits come last, so that records that are deleted after their commit do not seem lost.
+    // Read the commits after the log start offsets. In the other order, records that are committed
+    // and deleted between the two requests would seem to have been deleted unread.
     let commits = committed(cluster, &facts.group, None).await?;
 
     for (partition, reading) in &mut facts.partitions {
@@ -139,7 +143,8 @@ async fn sample(
         let committed = commits.get(partition).map(|commit| commit.offset);
         reading.samples.push(Sample { at_ms, committed, stable, end });
         reading.start = start;
-        // A negative offset means that no record is recent enough, so that all are old.
+        // The records before `old_until` have waited too long. ListOffsets returns a negative
+        // offset if no record is as recent as `recent_since`, and then all records are old.
         reading.old_until =
             recent.get(partition).map_or(0, |&offset| if offset < 0 { end } else { offset });
     }
