@@ -41,11 +41,12 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
     say(&match topic {
         _ if parsed.has("json") => format!("{}\n", usage.json()),
         Some(topic) => {
+            // Show first the clients that have written or read the topic most recently.
             usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.wrote.max(rates.read)));
             topic_report(&usage, topic, top)
         }
-        // After a switch to another cluster, brokers send their clients on to it. Show first the
-        // clients that have come here most recently.
+        // After a switch to another cluster, brokers redirect their clients to it, and `sent_on`
+        // is when that last happened to a client. Show the most recently redirected clients first.
         None if usage.clients.iter().any(|(_, rates)| rates.sent_on.is_some()) => {
             usage.clients.sort_by_key(|(_, rates)| std::cmp::Reverse(rates.sent_on));
             let heads = [&COSTS[..], &["LAST-SENT-ON"]].concat();

@@ -48,7 +48,8 @@ async fn watch(parsed: &Parsed) -> i32 {
 /// Examines the cluster, prints the report as text or JSON, and returns the exit code for its
 /// verdict. `clears` says whether to clear the screen first.
 async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
-    // The examination makes several requests in a row, each with its own time limit.
+    // The examination makes several requests in a row, each with its own time limit. So the limit
+    // for the whole is a multiple of that for one broker.
     let examined =
         tokio::time::timeout(BROKER_TIMEOUT * 6, examine(cluster)).await.unwrap_or_else(|_| {
             Err(ClientError::Timeout("the brokers do not answer in time".to_owned()))
@@ -66,7 +67,8 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     let mut value = seen.json();
     let mut text = seen.text();
 
-    // Mirrors are topics that are copied from another cluster. Their problems are only appended.
+    // Mirrors are topics that are copied from another cluster. Their problems are appended to the
+    // report, but do not affect the exit code, because the cause is often the other cluster.
     let mirrors = mirror_problems(cluster, &seen).await;
     text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
     if !mirrors.is_empty() {

@@ -50,9 +50,11 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
 
+    // Fail if partitions are moving already, since two plans at once would both be wrong.
     moving::check_idle(cluster).await?;
     // A move may have ended since the layout was first read.
     let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
+    // A dry run prints the planned steps, and judges the layout that they would produce.
     if parsed.has("dry-run") {
         let seen = look::before_stop(cluster).await?;
         let text = preview(&layout, id, parsed);
@@ -174,7 +176,9 @@ async fn await_new_leaders(cluster: &mut Cluster, id: NodeId, undo: bool) -> Res
     }
 }
 
-/// Prints what broker `id` still has, and whether it is safe to stop it. Returns the exit code.
+/// Prints what broker `id` still has, and whether it is safe to stop it. Returns the exit code,
+/// which is 0 if that is safe and, with `--replicas`, the broker is empty. With `--undo` it is 0
+/// in any case.
 ///
 /// `stuck` is the number of replicas that cannot leave. Only a dry run has a `preview`, and its
 /// `layout` is the one that a real run would produce.
@@ -194,7 +198,8 @@ fn conclude(
 
     // `harm` is what would break while the broker is stopped.
     let mut harm = stopping::harm(seen, &layout, id);
-    // A broker that is emptied for good need not return.
+    // `NoReturn` means that the node could not start again. That is no harm if the broker is emptied
+    // for good, unless it is also a voter of the quorum.
     let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
     harm.retain(|item| !(is_leaving && matches!(item, stopping::Harm::NoReturn(..))));
     let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();

@@ -70,8 +70,10 @@ async fn wrap(settings: &Settings, key: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Writes the keys of the file `from`, wrapped, into the new file `to`, and reads them back.
+/// Wraps each key of the key file `from`, and writes the wrapped keys into the new file `to`. Then
+/// reads that file back, and fails unless it gives the same keys.
 async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure> {
+    // The settings for reaching Vault, which `open` needs for the wrapped keys in a file.
     let settings = settings(parsed).map_err(Failure::new)?;
     let keys = open(from, || Ok(settings.clone())).map_err(Failure::new)?.all_keys();
     let mut text = String::new();
@@ -79,7 +81,7 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
         let key = key.as_ref().map_err(|error| Failure::new(error.to_string()))?;
         let wrapped = wrap(&settings, key).await.map_err(Failure::new)?;
         for letter in name.chars() {
-            // These letters have a meaning in a properties file.
+            // These characters have a meaning in a properties file, and must be escaped in a name.
             if " =:#!\\".contains(letter) {
                 text.push('\\');
             }

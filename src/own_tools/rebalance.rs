@@ -56,6 +56,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         }
         return Ok(if still_moving.is_empty() { 0 } else { FAILED });
     }
+    // `--wait` alone follows the moves that are under way, and then removes all throttles.
     if parsed.has("wait") && !parsed.has("execute") {
         moving::follow(cluster).await?;
         moving::clear_all_throttles(cluster).await?;
@@ -63,6 +64,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         return Ok(0);
     }
 
+    // Fail if partitions are moving already, since two plans at once would both be wrong.
     moving::check_idle(cluster).await?;
     let layout = look::layout_with_sizes(cluster, &goal.off).await?;
     let plan = match command::number(parsed, "replication-factor")? {
@@ -93,6 +95,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     }
 
     moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
+    // Have the preferred leaders of the changed partitions elected.
     moving::elect(cluster, &plan.targets.keys().cloned().collect()).await?;
     if !parsed.has("json") {
         say("\ndone\n");
@@ -125,7 +128,8 @@ fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result
     Ok(Plan { targets, stuck: Default::default() })
 }
 
-/// Refuses requests that the planner cannot fulfil.
+/// Refuses requests that the planner cannot fulfil. `goal.onto` are the brokers of `--add`, and
+/// `goal.off` those of `--remove`.
 fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
     if let Some(id) = goal.onto.iter().find(|id| !layout.serves(**id)) {
         return Err(Failure::new(format!("broker {id} does not serve: it cannot get replicas")));
@@ -143,6 +147,7 @@ fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
         return Err(Failure::new(format!("there is no broker {id}")));
     }
 
+    // A rebalance of the whole cluster, with neither option, needs every broker to be running.
     let lost = layout.brokers.iter().find(|(id, broker)| !broker.serves && !goal.off.contains(id));
     match lost {
         Some((id, _)) if goal.onto.is_empty() && goal.off.is_empty() => Err(Failure::new(format!(
@@ -198,6 +203,7 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
         let _ = writeln!(text, "and {} more: --json has all", plan.targets.len() - LISTED_MAX);
     }
 
+    // Stuck partitions are those that must leave a broker, and cannot.
     for name in plan.stuck.iter().take(LISTED_MAX) {
         let partition = layout.partitions.get(name);
         let why = if partition.is_some_and(|partition| partition.leader.is_none()) {

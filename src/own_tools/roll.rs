@@ -44,11 +44,12 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
     let layout = layout_of(&seen);
     let mut remaining = rolling::members(parsed, cluster, &layout).await?;
-    // Every command is checked before the first restart.
+    // Fill in the template for every node now, so that a mistake shows before the first restart.
     for member in &remaining {
         order::command(template, member).map_err(Failure::misread)?;
     }
     let harm = Harm::assess(&seen, &layout, &remaining);
+    // A dry run only prints the plan.
     if parsed.has("dry-run") {
         return Ok(rehearse(parsed, &seen, remaining, &harm));
     }
@@ -101,7 +102,8 @@ async fn restart_all(
         let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
         let member = &left[index];
 
-        // A roll may last for hours, in which topics are created and changed.
+        // Assess the harm again before each restart, because a roll may last for hours, in which
+        // topics are created and changed.
         let harm = Harm::assess(&seen, &layout_of(&seen), std::slice::from_ref(member));
         harm.refuse_unless(accepts_harm).map_err(|failure| failure.why)?;
 

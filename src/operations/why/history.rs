@@ -27,8 +27,8 @@ pub async fn recall(
             break;
         };
         for event in answer.events {
-            // An event that had no room to name its topics matches a question for any topic.
-            // Leave it out, since it may not concern the topic that was asked for.
+            // An event that had no room to name all its topics matches a question for any topic,
+            // and then comes without topics. Leave it out, since it may not concern this topic.
             let is_sure = !is_of_topic || !event.topics.is_empty();
             if event.kind == Kind::Gap || (is_sure && is_wanted(&event)) {
                 events.push(event);

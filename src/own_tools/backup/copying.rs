@@ -60,6 +60,7 @@ impl PartitionBackup<'_> {
         let partition = self.at;
         let start = offset(self.cluster, partition, EARLIEST).await?;
         let mut end = offset(self.cluster, partition, LATEST).await?;
+        // Warn if retention has deleted records that the previous backup had not reached.
         if let Some(saved_end) = saved_end.max(files.last().map(|last| last.until)) {
             self.tell_deleted(saved_end, start);
         }
@@ -79,8 +80,9 @@ impl PartitionBackup<'_> {
         while next < end {
             match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => {
-                    // Compaction may have removed a key's value in favour of a newer one beyond `end`,
-                    // so read further.
+                    // Gaps in the offsets mean that compaction has run. It may have removed a key's
+                    // value in favour of a newer one beyond `end`. Read on to the partition's
+                    // present end, or the backup would have no value for that key.
                     if self.is_compacted && fetched.has_holes {
                         end = end.max(fetched.end);
                     }
@@ -88,7 +90,8 @@ impl PartitionBackup<'_> {
                     if pending.is_masked && self.refuses_masked {
                         return Err(masked_refusal(&partition.topic).into());
                     }
-                    // A file's range covers only fetched batches, not a gap that the leader reported.
+                    // A file's range covers only fetched batches. A response without a `first`
+                    // batch only reports a gap, and does not extend the range.
                     // `is_planted` switches on a deliberate bug, which the simulator must find.
                     if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
                         pending.until = next.min(end);
@@ -105,6 +108,7 @@ impl PartitionBackup<'_> {
                 Err(error) => return Err(error.into()),
             }
 
+            // Write a file when enough batches are collected, or when the last one has arrived.
             if pending.bytes.len() >= FILE_BYTES || (next >= end && !pending.bytes.is_empty()) {
                 let following = Pending { from: next, ..Pending::default() };
                 let finished = std::mem::replace(&mut pending, following);
@@ -181,13 +185,15 @@ impl PartitionBackup<'_> {
         let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
         let mut bytes = Bytes::from(bytes);
 
-        // The checksum of the last record lets the next backup check that the partition still has it.
+        // The checksum of the last record lets the next backup check that the partition still has
+        // it. A chunk that is positioned at the offset `last` yields that record first.
         let mut last_crc = None;
         Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
             last_crc = Some(fingerprint(record));
             ControlFlow::Break(())
         })?;
 
+        // The manifest gets the key of the file, wrapped by the master key.
         let mut key = None;
         if let Some((keys, master)) = self.master {
             let (stored, wrapped) = encrypted::encrypt(keys, master, &name, &bytes)?;
@@ -250,8 +256,9 @@ struct Pending {
 }
 
 impl Pending {
-    /// Adds the committed records of `chunk` before `end`, in the same batches but without producer ids and sequences.
-    /// Returns the offset to continue from.
+    /// Adds the committed records of `chunk` before `end` to the next backup file. They are put
+    /// into batches with the same boundaries and compression as their originals, but without
+    /// producer ids and sequence numbers. Returns the offset to continue from.
     fn add_records(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
         // The batch that is being rebuilt, with the base offset of its original.
         let mut current: Option<(Offset, BatchBuilder)> = None;

@@ -57,10 +57,11 @@ pub(super) struct Limits<'a> {
 
 impl<'a> Limits<'a> {
     /// Decides which settings must change before the first record of `topic` is restored, and which
-    /// after the last.
+    /// after the last. The former are collected in `due`, and the latter in `afterwards`.
     ///
     /// `present` are the current settings of the newly created topic. It was created without its
-    /// *guards*, the settings that could make it refuse records, so these are set afterwards.
+    /// *guards*, the settings that could make it refuse records, so these are set afterwards. With
+    /// `keeps_retention`, no retention limit is raised, even if it deletes restored records at once.
     pub(super) fn new(
         topic: &'a Topic,
         present: BTreeMap<String, String>,
@@ -94,7 +95,7 @@ impl<'a> Limits<'a> {
             limits.override_during_restore(TIMESTAMPS, "CreateTime".to_owned());
         }
 
-        // The largest partition must fit into `retention.bytes`.
+        // Raise `retention.bytes` if the largest partition would not fit into it.
         let sizes = topic
             .partitions
             .iter()

@@ -134,6 +134,7 @@ pub(super) async fn check(
         ))
     };
 
+    // The schema registry as the backup has it, if the backup includes the registry's topic.
     let saved = saved_registry(place, manifest, &name, wanted).await?;
 
     // The needed schemas are those that the manifest lists, or else those in the backup's registry.

@@ -94,6 +94,8 @@ impl<'a> Reader<'a> {
             if next <= from {
                 return Err(self.no_records_error(from));
             }
+            // Forget the epochs of the last batch, so that the next fetch, which begins after the
+            // gap, is not checked for divergence against that batch.
             self.last = None;
             let chunk = Chunk::new(self.at.clone(), next, records);
             return Ok(Fetched { chunk, first: None, has_holes: true, end });
@@ -106,13 +108,18 @@ impl<'a> Reader<'a> {
         for batch in split(&records).map_while(Result::ok) {
             let header = batch.header();
             first = first.or(Some(*header));
-            // A batch with fewer records than offsets has been compacted.
+            // Offsets are missing, as after a compaction, if the batch begins later than expected,
+            // or if it has fewer records than offsets. It spans `last_offset_delta + 1` offsets.
             has_holes |=
                 header.base_offset > next || header.records_count <= header.last_offset_delta;
             next = next.max(header.next_offset());
+            // After a change of leader, the next fetch sends this batch's epoch, by which the new
+            // leader detects that its log has diverged.
             self.last = Some((epoch, header.partition_leader_epoch));
         }
 
+        // The chunk skips the records of aborted transactions. If its whole batches do not get
+        // past `from`, this fetch has made no progress.
         let chunk =
             Chunk::new(self.at.clone(), from, records).without(response.aborted_transactions);
         if chunk.end()? > from {

@@ -72,6 +72,7 @@ pub(super) async fn restore(
     let is_whole = wanted.topics.is_none();
     // Restore nothing if fields that a topic hides from some readers would become visible.
     Box::pin(masks::check(cluster, place, manifest, &topics, wanted)).await?;
+    // Create the topics. Only the schema registry's topic may exist already, if it is empty.
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
     let acls_created = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
@@ -81,6 +82,7 @@ pub(super) async fn restore(
     for topic in topics {
         let filled =
             restore_records(cluster, place, topic, wanted, &mut new_offsets, &mut tell).await;
+        // A failure to write records ends the restore, with the advice to delete its topics.
         let final_settings = filled.map_err(unfinished)?;
         if let Err(error) = limits::alter(cluster, &topic.name, &final_settings).await {
             tell(format!(
@@ -105,6 +107,7 @@ pub(super) async fn restore(
         }
     }
 
+    // Only now report a failure of the ACLs, so that it has not kept the records from returning.
     acls_created?;
     if is_whole {
         set_quotas(cluster, manifest).await?;
@@ -159,6 +162,8 @@ async fn restore_records(
     tell: &mut impl FnMut(String),
 ) -> Result<Changes, Exception> {
     let name = &topic.name;
+    // Read the new topic's settings from the leader of its first partition, and work out which of
+    // them must change so that the topic neither refuses nor deletes the old records.
     let first_partition = TopicPartition::new(name, 0);
     let present =
         limits::present(cluster, &first_partition, &Changes::new()).await.map_err(|error| {
@@ -174,6 +179,7 @@ async fn restore_records(
         let written = writer.write(&topic_partition, saved).await?;
         // The new offsets start at 0 and have no gaps, so the next offset is the number of records.
         records += written.next;
+        // Warn of gaps in files that an earlier release may have written incompletely.
         report_possible_holes(topic, saved, &topic_partition, tell);
         moved.insert(topic_partition, written);
     }
@@ -193,6 +199,7 @@ async fn restore_records(
     if tables::mode_in(&topic.configs).is_some() {
         tell(format!("{name}: {} is not restored; set it to begin a new table", tables::MODE));
     }
+    // Tell the user of each retention limit that had to be raised.
     for note in writer.limits.notes() {
         tell(note);
     }
@@ -360,6 +367,7 @@ async fn commit(
         return Ok(false);
     }
 
+    // The default committer has no member id and no generation, as is usual for a tool.
     offsets::commit_with_metadata(cluster, group, &Committer::default(), &to_commit, &metadata)
         .await?;
 

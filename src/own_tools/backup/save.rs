@@ -221,6 +221,10 @@ impl Saver<'_> {
         let cluster = &mut *self.cluster;
 
         // Read the committed offsets first, so that the backup has all records below them.
+        //
+        // A group is silently missing from the list if it has no coordinator, or if its coordinator
+        // cannot read its partition. So wait for the coordinators, and then check that the groups
+        // of the previous backup that are not listed are really gone.
         let mut offsets_error = await_coordinators(cluster).await.err();
         let mut groups = read_groups(cluster, &order.topics).await?;
         if offsets_error.is_none() {
@@ -241,18 +245,21 @@ impl Saver<'_> {
         for topic in listed {
             let name = topic.name.as_deref().unwrap_or_default();
             if !is_internal_topic(name)
+                // The records of this topic refer to topic ids that no other cluster has.
                 && name != REMOTE_LOG_TOPIC
                 && order.topics.includes(name)?
             {
                 topics.extend(self.topic_or_previous(name, topic).await?);
             }
         }
+        // An empty backup is an error only if the user has selected topics with `--topics`.
         if topics.is_empty() && order.is_chosen && self.unreadable_topics == 0 {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
 
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
-        // Read the schemas after the records, so that none of their schemas is missing.
+        // The manifest lists the schemas that define the masks of these topics. Read them after the
+        // records, so that the schema of every saved record is among them.
         let schemas = Box::pin(masks::fingerprints(self.cluster, &topics)).await.unwrap_or_else(|error| {
             (self.tell)(format!("the schemas of masked topics cannot be read, so a restore needs --trust-schemas: {error}"));
             None
@@ -279,6 +286,7 @@ impl Saver<'_> {
         name: &str,
         topic: &MetadataResponseTopic,
     ) -> Result<Option<Topic>, Exception> {
+        // The metadata also lists topics that exist, but that this user may not describe.
         if admin::topics::is_hidden(topic) {
             self.unreadable_topics += 1;
             (self.tell)(format!(
@@ -358,14 +366,16 @@ impl Saver<'_> {
             (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
         }
 
-        // Masked records are refused only in a topic with masks. In any other, a producer has
-        // passed them on, and no permission would show more.
+        // A masked record is one from which a broker has removed fields. Refuse such records only
+        // in a topic that has masked tags. In any other topic, a producer has passed them on from
+        // elsewhere, and no permission would show more.
         let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
-        // If the user may see all tags, a record that says that it is masked was stored that way.
+        // If the user may see all tags, the broker hides nothing from this backup. A record that is
+        // marked as masked was then stored that way, and is accepted.
         let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
 
-        // Whether backups may share this topic's files. Without a topic id, a recreated topic could
-        // not be told from the old one.
+        // Whether this backup may reuse the topic's files from earlier ones. That is not so for a
+        // compacted topic, nor without a topic id, since a recreated topic would go unnoticed.
         let is_shared = !is_compacted && !topic.topic_id.is_zero();
         let previous = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
         for (partition, index) in (0..).zip(0..topic.partitions.len()) {
@@ -401,7 +411,8 @@ impl Saver<'_> {
         }
 
         if sees_all && saved.files().any(|file| file.is_masked) {
-            // The right or the tags may have changed during the copy.
+            // Masked records were accepted because the user could see all tags. Check that again,
+            // since the permission or the tags may have changed during the copy.
             let current = describe_topic(self.cluster, name, topic).await?;
             if !may_see_all(self.cluster, &current).await {
                 return Err(masked_refusal(name).into());

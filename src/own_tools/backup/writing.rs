@@ -63,6 +63,8 @@ impl Writer<'_> {
 
         for file in &saved.files {
             let bytes = load(self.place, file, self.wanted).await?;
+            // Start at the partition's saved log start offset: the first file may also have older
+            // records, which were deleted before the backup.
             let chunk = Chunk::new(partition.clone(), saved.start, bytes);
             let first_offset = moved.next;
             let prepared =
@@ -90,8 +92,10 @@ impl Writer<'_> {
         Ok(moved)
     }
 
-    /// Fails unless a consumer gets the records with these `fingerprints` from offset `first` on. In
-    /// a compacted topic, the cleaner may have removed some of them already.
+    /// Fails unless a consumer gets the records with these `fingerprints` from offset `first` on.
+    ///
+    /// No record may differ, but two kinds may be missing: those that the cleaner has removed from a
+    /// compacted topic, and those that retention has deleted if the user has asked not to raise it.
     async fn check_records(
         &mut self,
         partition: &TopicPartition,
@@ -231,6 +235,7 @@ fn prepare(
 
         moved.add(record.offset);
         prepared.fingerprints.push(fingerprint(record));
+        // Track the range of timestamps, which the topic's retention and timestamp limits must allow.
         // A record without a timestamp has -1.
         if record.timestamp >= 0 {
             let time = record.timestamp;

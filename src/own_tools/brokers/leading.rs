@@ -12,8 +12,11 @@ pub(crate) struct Handover {
     pub(crate) elections: BTreeSet<TopicPartition>,
 }
 
-/// Moves the current and preferred leaderships of broker `id` to other replicas, those with the fewest leaderships
-/// first. Partitions without another in-sync replica stay as they are.
+/// Plans to move the current and preferred leaderships of broker `id` to other replicas, those with
+/// the fewest leaderships first. Partitions without another in-sync replica stay as they are.
+///
+/// The result has the new order of replicas for each partition that needs one (`targets`), and the
+/// partitions whose preferred leader is then to be elected (`elections`).
 pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
     // How many partitions prefer each broker as their leader.
     let mut counts = layout.preferred();
@@ -51,8 +54,11 @@ pub(crate) fn take_from(layout: &Layout, id: NodeId) -> Handover {
     handover
 }
 
-/// Gives broker `id` its share of leaderships among the partitions where it is in sync, taken from the brokers with the
-/// most.
+/// Plans to give broker `id` its share of leaderships among the partitions where it is in sync,
+/// taken from the brokers with the most.
+///
+/// The result has the new order of replicas for each partition that needs one (`targets`), and the
+/// partitions whose preferred leader is then to be elected (`elections`).
 pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
     // How many partitions prefer each broker as their leader.
     let mut counts = layout.preferred();
@@ -71,7 +77,7 @@ pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
     // Take over partitions from the broker that is preferred most often, while that narrows the gap.
     loop {
         let count = |id: NodeId| counts.get(&id).copied().unwrap_or(0);
-        // Searching backwards makes the first of equal candidates win.
+        // `max_by_key` returns the last of equal elements, so search backwards to get the first.
         let busiest = candidates
             .iter()
             .enumerate()
@@ -79,7 +85,7 @@ pub(crate) fn give_to(layout: &Layout, id: NodeId) -> Handover {
             .filter_map(|(index, (_, partition))| Some((index, *partition.replicas.first()?)))
             .max_by_key(|&(_, preferred)| count(preferred));
         let Some((index, from)) = busiest else { break };
-        // With a difference of one, a move would only reverse it.
+        // If the counts differ by only one, a move would just swap them, and balance nothing.
         if count(from) < count(id) + 2 {
             break;
         }

@@ -73,6 +73,7 @@ pub(crate) async fn layout_with_sizes(
     let reasons = unanswered
         .into_iter()
         .map(|(id, error)| format!("broker {id} does not describe its disks: {error}"));
+    // Fails with these reasons, unless there are none.
     refuse(reasons.collect())?;
 
     for id in answering {
@@ -80,6 +81,7 @@ pub(crate) async fn layout_with_sizes(
         // cordon is missed here, the controller still refuses replicas for that broker.
         let values =
             settings::values(cluster, BROKER, &id.to_string(), &[CORDON]).await.unwrap_or_default();
+        // A broker counts as cordoned only if all its log directories are.
         if values.get(CORDON).is_some_and(|dirs| dirs.as_deref() == Some(ALL_DIRS)) {
             layout.cordoned.insert(id);
         }

@@ -88,6 +88,7 @@ async fn carry_out_stage(
                 current.insert(name.clone(), partition.replicas.clone());
             }
         }
+        // The throttles are worked out for these moves alone, with no ongoing reassignments.
         let moves = throttle::moves(&Ongoing::new(), &current, targets);
         throttle::between_brokers(cluster, &moves, rate).await?;
     }
@@ -98,8 +99,8 @@ async fn carry_out_stage(
         return Err(failure);
     }
 
-    // A broker that does not know of the moves yet would say that none are left. During a move, the
-    // list of replicas begins with the new ones.
+    // Wait until the moves show in the metadata, because a broker that does not know of them yet
+    // would say that none are left. During a move, the list of replicas begins with the new ones.
     await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
     if let Err(mut failure) = follow(cluster).await {
         failure.why.push_str("; the moves continue: 'vltava rebalance --wait' follows them");
@@ -226,6 +227,7 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
             && let Ok(sizes) = look::sizes(cluster).await
         {
             let bytes_left = remaining(&ongoing, &sizes);
+            // The first reading is kept as the base from which the remaining time is estimated.
             let copied = bytes_at_start.get_or_insert(bytes_left).saturating_sub(bytes_left);
             let time = eta_ms(began.elapsed(), copied, bytes_left)
                 .map(|ms| format!(", about {}", units::span(ms)))

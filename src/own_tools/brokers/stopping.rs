@@ -81,6 +81,7 @@ pub(crate) fn discount_failing(seen: &ClusterState, layout: &mut Layout) {
 pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     let mut harm = Vec::new();
     if layout.voters.contains_key(&id) {
+        // Count the other voters that keep up with the quorum. More than half of all are needed.
         let followers = layout.voters.iter().filter(|(other, follows)| **other != id && **follows);
         let left = followers.count();
         let voters = layout.voters.len();
@@ -92,6 +93,8 @@ pub(crate) fn known_harm(layout: &Layout, id: NodeId) -> Vec<Harm> {
     for (name, partition) in layout.hosted(id) {
         let needed = partition.min_in_sync;
         let in_sync = partition.in_sync.len();
+        // Stopping the broker changes nothing if the partition is offline, or if the broker is not
+        // in its ISR.
         if partition.leader.is_none() || !partition.in_sync.contains(&id) {
             continue;
         }

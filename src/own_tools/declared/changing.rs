@@ -197,7 +197,8 @@ impl Sender<'_> {
             self.alter(batch.to_vec(), Item::Topic).await?;
         }
 
-        // Size the batches so that none can have more than `PARTITIONS_MAX` partitions.
+        // A controller takes only so many metadata records at once. So size the batches such that
+        // none can have more than `PARTITIONS_MAX` partitions.
         let most_partitions = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
         let batch_size = ((PARTITIONS_MAX / most_partitions) as usize).clamp(1, BATCH);
         for batch in new_topics.chunks(batch_size) {
@@ -214,7 +215,7 @@ impl Sender<'_> {
     }
 
     /// Sends the ACL steps that `is_due` selects, which must all add, or all remove. Fails if any step
-    /// so far has failed, so that later steps cannot grant access in the wrong order.
+    /// so far has failed, because the steps after it might grant access that it was to restrict.
     async fn send_acls(&mut self, is_due: fn(&Step) -> bool) -> Sent {
         let mut due = Vec::new();
         for step in self.steps {
@@ -228,6 +229,7 @@ impl Sender<'_> {
         for batch in due.chunks(BATCH) {
             let bindings = batch.iter().map(|(_, acl)| (*acl).clone());
             let (first_step, _) = batch[0];
+            // A step's value is that of its item afterwards, so a removal has none.
             let is_removal = first_step.value().is_none();
             if is_removal {
                 let filters = bindings.map(acls::exactly).collect();
@@ -282,8 +284,9 @@ impl Sender<'_> {
             }
         }
 
-        // Collect the action and the changed settings of each link. Each affected setting starts out
-        // as removed. Below, those in the files get their values.
+        // Collect the action and the changed settings of each link. Each affected setting is first
+        // entered as removed. The next loop gives a value to those that the files declare, so that
+        // only the settings that have left the files remain as removals.
         let mut links = BTreeMap::<&String, (&str, BTreeMap<String, Option<String>>)>::new();
         for (item, value) in items {
             let (Item::Link(name) | Item::LinkSetting(name, _)) = item else { continue };
@@ -302,6 +305,7 @@ impl Sender<'_> {
             for (key, value) in self.wanted.link(name).settings {
                 changes.insert(key, Some(value));
             }
+            // A link is changed like the settings of a config resource, together with its action.
             self.alter(vec![resource_with((LINK, name), action, changes)], Item::Link).await?;
         }
         Ok(())
@@ -323,7 +327,8 @@ impl Sender<'_> {
                 let topics = std::mem::take(&mut pending);
                 let results = many::start(self.cluster, link, &topics, Start::default()).await;
                 for (topic, result) in results {
-                    // A broker may not know a new link yet, or the source may not accept the link yet.
+                    // A broker may not know a new link yet, or the source may not accept the link
+                    // yet. Retry for half of the time that a change is given to reach all brokers.
                     match result.as_ref().err().and_then(ClientError::code) {
                         Some(ErrorCode::ResourceNotFound | ErrorCode::InvalidRequest)
                             if began.elapsed() < SPREAD_MAX / 2 =>

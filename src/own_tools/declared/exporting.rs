@@ -38,6 +38,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
     let mut acls = BTreeMap::<_, Vec<_>>::new();
     for (item, value) in &present.items {
         match item {
+            // A limit is a setting of all brokers. Its key names either a tenant or a rule.
             Item::Limit(key) => match tenants::prefix_in(key) {
                 Some(prefix) => {
                     let limit = if key.starts_with(tenants::DISK) { "disk" } else { "partitions" };
@@ -69,19 +70,22 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
                 file["links"][link]["config"][key] = json!(format!("${{env:{variable}}}"));
             }
             Item::LinkSetting(link, key) => file["links"][link]["config"][key] = plain(value),
+            // Topics are written above and mirrors below. A link appears through its settings.
             Item::Topic(_) | Item::Link(_) | Item::Mirror(..) => {}
         }
     }
 
     for ((principal, rule), operations) in acls {
         let acl = acl_entry(rule, &operations);
-        // The format refuses a user whose own name begins with `User:`, so that one is a principal.
+        // The format refuses a user whose own name begins with `User:`. So the ACLs of such a user
+        // go under `principals`, as do those of all principals that are not users.
         match principal.strip_prefix("User:").filter(|user| !user.starts_with("User:")) {
             Some(user) => push(&mut file["users"][user]["acls"], acl),
             None => push(&mut file["principals"][principal]["acls"], acl),
         }
     }
 
+    // List each topic that is being mirrored under its link, by the name that it has at the source.
     for name in present.mirrors.keys() {
         let Some(mirror) = present.running(name) else { continue };
         push(&mut file["links"][&mirror.link]["topics"], json!(mirror.name_at_source(name)));

@@ -98,11 +98,12 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
     options.with_snippet = false;
     options.strict_booleans = true;
     options.leading_zero_numbers_as_strings = true;
+    // Set the parser's limits on the size of a document.
     if let Some(budget) = &mut options.budget {
         budget.max_nodes = NODES_MAX;
         budget.max_events = 2 * NODES_MAX;
         budget.max_merge_keys = NODES_MAX;
-        // One anchor may serve all topics.
+        // All topics may refer to one YAML anchor, so allow any number of aliases for each anchor.
         budget.enforce_alias_anchor_ratio = false;
     }
 

@@ -89,6 +89,8 @@ pub(crate) fn apply(args: &[String]) -> i32 {
         say(&plan.text());
         for round in 0..ROUNDS_MAX {
             let is_first_round = round == 0;
+            // Check that the user has given the options that the steps need, such as `--prune`.
+            // Then have the cluster validate the steps without carrying them out.
             let checked = match check_consent(parsed, &plan) {
                 Ok(()) => changing::rehearse(cluster, &wanted, &plan).await,
                 refused => refused,
@@ -100,11 +102,14 @@ pub(crate) fn apply(args: &[String]) -> i32 {
                 return Err(failure);
             }
 
-            // Record the changes first, so that a later run knows of them even if this one is killed.
+            // Record the changes first, so that a later run knows of them even if this one is
+            // killed. `plan.during` is the record for that time, and `plan.after` the final one.
             record.write(cluster, &plan.during).await?;
-            // A cluster does not show its secrets, so all are sent once in each run.
+            // A cluster does not show its secrets, so they cannot be compared with the files.
+            // Instead all of them are sent once in each run, in the first round.
             changing::carry_out(cluster, &wanted, &plan, is_first_round).await?;
 
+            // Wait until all brokers show these steps, and plan what is left.
             plan = await_brokers(cluster, &wanted, &record, &plan.steps).await?;
             if plan.steps.is_empty() {
                 record.write(cluster, &plan.after).await?;
@@ -176,7 +181,8 @@ async fn await_brokers(
             return make_plan(cluster, wanted, record).await;
         };
 
-        // If a plan from this broker's view repeats a step, the broker has not seen that step yet.
+        // Plan again, with the client's requests directed to this broker. If that plan repeats a
+        // step that is done, the broker has not seen the step yet.
         cluster.ask_only(Some(address));
         let outcome = make_plan(cluster, wanted, record).await.and_then(|plan| {
             match plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action))) {

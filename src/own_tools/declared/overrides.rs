@@ -82,6 +82,10 @@ impl Overrides {
 
     /// Works out how to get from a topic's own settings, `current`, to the `wanted` ones.
     ///
+    /// The result has the settings to set or delete (`values`), those that stay although they have
+    /// left the values (`kept`), and two new versions of this record: one to store before the
+    /// change is made (`during`), and one to store once it is made (`after`).
+    ///
     /// If `wanted` is `None`, the topic has left the values, and stays as it is unless it was
     /// adopted. `defaults` is the brokers' configuration, if it is known.
     pub(crate) fn change(
@@ -99,6 +103,8 @@ impl Overrides {
         // since the topic may have any of them if the change is interrupted.
         for (key, text) in wanted.into_iter().flatten() {
             let value = normalized(key, text);
+            // The value to return to if the setting leaves the values. It is recorded only the
+            // first time that the setting is given.
             let before = current.get(key).filter(|present| **present != value).cloned();
             let first_given = Given { before, values: BTreeSet::new() };
             let given = change.during.given.entry(key.clone()).or_insert(first_given);
@@ -131,9 +137,11 @@ impl Overrides {
     }
 }
 
-/// Whether a topic retains and protects its records at least as well with the settings `without` as
-/// with the settings `with`, which differ in `key`. A change of retention counts as harmful unless
-/// the brokers' `defaults` are known.
+/// Whether it is harmless to take back the setting `key` of a topic. `with` are the topic's
+/// settings before that, and `without` those after it.
+///
+/// It is harmless if the topic retains and protects its records at least as well as before. A change
+/// of retention counts as harmful unless the brokers' `defaults` are known.
 pub(super) fn is_harmless(
     key: &str,
     with: &Settings,
@@ -167,12 +175,17 @@ pub(super) fn is_harmless(
         // Masks hide fields of records from some readers. The strategy selects the schemas that mark
         // these fields, so it matters only in a masked topic.
         _ if key.ends_with(".subject.name.strategy") => !with.contains_key("masked.tags"),
+        // This setting lists all that readers of masked records get, and the rest is masked. It is
+        // never taken back.
         masks::EXCEPT => false,
         _ if LASTING.contains(&key) || masks::DETAILS.contains(&key) => {
-            // Such a setting may go only if it is switched off anyway.
+            // These settings protect records, say where they are stored, or say how they are
+            // masked. Such a setting may go only if it is switched off anyway.
             with.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
         }
-        // This setting lists masked fields that a topic's Iceberg table shows, so it may only go.
+        // Any other setting may be taken back, with one exception. `UNMASKED_TAGS` lists masked
+        // fields that the topic's Iceberg table gets in clear. Deleting it is harmless, but
+        // returning to an earlier value could reveal fields.
         _ => key != tables::UNMASKED_TAGS || !without.contains_key(key),
     }
 }

@@ -84,7 +84,8 @@ impl Present {
 
         present.read_topics(cluster, named).await?;
 
-        // A user who may not describe the cluster can still manage topics and users.
+        // A user who may not describe the cluster can still manage topics and users. So ignore a
+        // denial, unless limits, links or quotas are needed.
         if let Err(error) = present.read_cluster(cluster).await {
             let is_denied = error.code() == Some(ErrorCode::ClusterAuthorizationFailed);
             let is_needed = needs_kind(named, |item| {
@@ -123,6 +124,7 @@ impl Present {
         cluster: &mut Cluster,
         named: Option<&BTreeSet<&Item>>,
     ) -> Result<(), ClientError> {
+        // Ask for all topics, and create none.
         for topic in cluster.metadata(None, false).await?.topics {
             // Take the smallest count, because a partition that moves has more replicas for a while.
             let replicas = topic

@@ -74,6 +74,8 @@ impl Record {
             own: Notes::new(),
             others: BTreeSet::new(),
         };
+        // A key is the JSON of an owner and an item. For a topic, the value says which settings
+        // `apply` has given to it, and what they replaced.
         for (key, value) in stored.into_iter().flatten() {
             let key = serde_json::from_slice::<(String, Item)>(&key);
             let (Ok((item_owner, item)), Ok(overrides)) = (key, serde_json::from_slice(&value))
@@ -136,7 +138,8 @@ impl Record {
 
             let batch = batch.build();
             let sending = cluster.retry(async |cluster| {
-                // A new topic may be unknown for a moment, so turn that into a retriable error.
+                // A new topic may be unknown for a moment. Report that as a missing leader, which
+                // is an error that `retry` tries again.
                 topics::find(cluster, &partition.topic).await.map_err(|_| no_leader())?;
                 let leader = cluster.connect_to_leader(&partition.topic, 0).await?;
                 produce::send(&*leader, Target::from(partition), batch.clone(), TIMEOUT_MS).await
@@ -174,11 +177,12 @@ async fn read_latest_values(
 
     let mut values = BTreeMap::new();
     while next < end {
+        // Fetch up to 4 MiB at a time.
         let request = fetch::request([Target::from(partition).read_from(next, 4 << 20)]);
         let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
         ClientError::check(data.error_code, None)?;
 
-        // `each_record` advances `next`.
+        // `for_each_record` advances `next`.
         let before = next;
         let read = for_each_record::<()>(
             &data.records.unwrap_or_default(),

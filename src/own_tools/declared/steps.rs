@@ -69,9 +69,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Plans the steps from `present` to `wanted`. Only what `record` lists may be removed. The error
-    /// names a part of the files that the cluster cannot have.
+    /// Plans the steps from what the cluster has (`present`) to what the files declare (`wanted`).
+    /// Only what `record` lists may be removed. The error names a part of the files that the cluster
+    /// cannot have.
+    ///
+    /// Topics are planned last, because they depend on the limits and links that the other steps
+    /// bring about.
     pub(super) fn new(wanted: &Wanted, present: &Present, record: &Record) -> Result<Self, String> {
+        // The record to store before the steps begins as the old one, so that it still lists the
+        // items that are about to be removed.
         let mut plan = Self { during: record.own.clone(), ..Self::default() };
         plan.add_items(wanted, present)?;
         plan.remove_items(wanted, present, record)?;
@@ -102,6 +108,8 @@ impl Plan {
                     record.own.get(&item),
                     config.as_ref(),
                 ),
+                // A link will create this topic, as a mirror. `unmet` tells the user what the
+                // files ask for, but no step can do.
                 None if will_be_mirrored(name, &links, wanted) => {
                     plan.unmet.push(format!("{item} gets its settings when its mirror has begun"))
                 }
@@ -132,10 +140,13 @@ impl Plan {
         for (item, value) in &wanted.items {
             let current = present.items.get(item);
             let mut needs = Vec::new();
-            // Record every declared item, even one that needs no step.
+            // Record every declared item, even one that needs no step. `during` is the record that
+            // is stored before the steps, and `after` the one that is stored after them.
             self.during.entry(item.clone()).or_default();
             self.after.entry(item.clone()).or_default();
 
+            // Skip an item that needs no step, refuse one that the cluster cannot have, and find
+            // out which options must consent to the step for any other.
             match item {
                 _ if current == Some(value) => continue,
                 Item::Limit(_) | Item::Link(_) if !present.is_vltava => {
@@ -188,6 +199,8 @@ impl Plan {
             // Removing a password, or a part of an entry that has left the files, needs `--prune`.
             let mut needs = if !has_entry || is_password { vec![PRUNE] } else { Vec::new() };
             match item {
+                // No run of `apply` has created the item, so it stays. If it belongs to a declared
+                // entry, it gets a remark in `extra`.
                 _ if !record.own.contains_key(item) => {
                     if has_entry && !is_password {
                         self.extra.push(format!("{item} is not in the files"));
@@ -271,6 +284,8 @@ impl Plan {
         defaults: Option<&Config>,
     ) {
         let item = Item::Topic(name.to_owned());
+        // Work out which settings to set, and which to take back because an earlier run has set
+        // them and they have left the files. A topic that is new in the files has no record yet.
         let overrides = recorded
             .cloned()
             .unwrap_or_else(|| Overrides::for_existing(&current.config, &topic.config));
@@ -303,6 +318,7 @@ impl Plan {
         }
 
         if !change.values.is_empty() {
+            // The change needs consent if it may delete records or reveal masked fields.
             let needs = topic_needs(&current.config, &change.applied_to(&current.config), defaults);
             let old_and_new = change
                 .values
@@ -313,6 +329,7 @@ impl Plan {
 
         self.resize_topic(name, topic, current, present);
 
+        // The topic's entries in the records that are stored before and after the steps.
         self.during.insert(item.clone(), change.during);
         self.after.insert(item, change.after);
     }
@@ -370,7 +387,8 @@ impl Plan {
                 Action::Set(..) | Action::Remove => {}
             }
 
-            // An existing topic may go on breaking a rule that it breaks already.
+            // An existing topic may go on breaking a rule that it breaks already. So judge it by
+            // the same rules before and after the step, and object only to a newly broken one.
             let broken = rules.as_ref().and_then(|rules| {
                 let new = for_rules(name, topic, present);
                 match present.topics.get(name) {
@@ -383,7 +401,8 @@ impl Plan {
             }
         }
 
-        // A tenant's limit on partitions is blamed on the last step that adds to them.
+        // Check each tenant's limit on partitions. The error points at the last step that adds
+        // partitions to the tenant. If no step does, an exceeded limit is no error.
         for (key, limit) in limits {
             let Some(prefix) = key.strip_prefix(tenants::PARTITIONS) else { continue };
             let sum: usize = after
@@ -501,14 +520,16 @@ fn may_reveal_data(before: &Settings, after: &Settings) -> bool {
         || ends_encryption
 }
 
-/// Returns the options that must allow setting `key` of the link `name` to `value`, or removing it.
-/// A link that does not exist yet needs none.
+/// Returns the options that the user must give to set `key` of the link `name` to `value`, or to
+/// remove it if `value` is `None`. A link that does not exist yet needs none.
 fn link_needs(
     present: &Present,
     name: &str,
     key: &str,
     value: Option<&String>,
 ) -> Vec<&'static str> {
+    // `synced` and `will_sync` match the topic settings that the link copies from the source to its
+    // mirrors, before and after the change.
     let Some((before, synced)) = present.links.get(name) else { return Vec::new() };
     let mut after = Link::clone(before);
     after.settings.remove(key);
@@ -517,6 +538,9 @@ fn link_needs(
     }
     let will_sync = after.filter("topic.properties");
 
+    // Records can be lost in three ways. The change may switch on a setting that lets mirrors give
+    // up records or fields. It may remove a retention that the link gives its topics in place of
+    // the source's. Or the link may begin to copy the source's retention.
     let accepts_losses =
         [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) && after.is_on(key);
     let drops_retention_override = value.is_none()
@@ -525,6 +549,7 @@ fn link_needs(
     let starts_syncing_retention =
         RETAINING.iter().any(|key| will_sync.matches(key) && !synced.matches(key));
     let is_loss = accepts_losses || drops_retention_override || starts_syncing_retention;
+    // Masked fields may become visible if the link stops copying the source's masked tags.
     let is_unmasked = synced.matches(masks::MASKED_TAGS) && !will_sync.matches(masks::MASKED_TAGS);
     consent_options(is_loss, is_unmasked)
 }

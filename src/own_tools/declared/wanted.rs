@@ -236,6 +236,8 @@ impl Wanted {
         if name.starts_with("User:") {
             return Err((line, format!("write the user {name} without User:")));
         }
+        // A user with a password gets SCRAM-SHA-512 by default. `password_secret` names a Secret of
+        // Kubernetes, which only the Helm chart can read, so here it merely shows that there is one.
         if user.mechanisms.is_empty() && (user.password.is_some() || user.password_secret.is_some())
         {
             user.mechanisms.push(Mechanism::Sha512.name().to_owned());
@@ -276,6 +278,8 @@ impl Wanted {
 
     /// Adds an item for each operation of each of the `acls` of `principal`.
     fn add_acls(&mut self, principal: &str, acls: Vec<Spanned<format::Acl>>) -> Checked {
+        // Note that the files name this principal, even without ACLs. Removing the ACLs of a
+        // principal that has left the files needs `--prune`.
         self.entries.insert(principal.to_owned());
         for Spanned { value: acl, referenced, .. } in acls {
             let line = referenced.line();

@@ -141,9 +141,11 @@ impl Kubernetes {
         Ok(if harmless.contains(&status) { None } else { Some(answer) })
     }
 
-    /// Sends a request, and returns the status and the body. `rest` is what follows the kind in the
-    /// path. Retries while the API server is away or overloaded, and fails for any status that is
-    /// neither a success nor `harmless`.
+    /// Sends a request to the API server, and returns the status and the body of the response.
+    ///
+    /// `kind` is the type of object, and `rest` is what follows it in the path, such as an object's
+    /// name. Retries for up to `AWAY_MAX` while the server is unreachable or overloaded. Fails for
+    /// any status that is neither a success nor one of `harmless`.
     async fn send(
         &self,
         method: &'static str,
@@ -163,6 +165,7 @@ impl Kubernetes {
             format!("{method} {path}: {status} {}", text(&answer["message"]))
         };
 
+        // `until` repeats the closure while it fails, and `ensure` fails unless its condition holds.
         let (status, answer) = until(AWAY_MAX, async || {
             let (status, answer) =
                 self.api.send(method, &path, body).await.map_err(Failure::new)?;

@@ -16,10 +16,17 @@ use super::{Job, ensure, until};
 use crate::command::{Failure, list};
 use vltava_tools::say;
 
-/// Fails if the plan changes a storage class, gives a volume to another node, or leaves one of a stopped node behind.
+/// Fails if the plan does not fit the volumes that exist, which is so in three cases:
+///
+/// 1. It changes the storage class of a pool, which is the nodes of one StatefulSet.
+/// 2. It starts a pod on an old volume that another node has written.
+/// 3. All nodes are stopped, and it would leave a volume with data unused.
+///
+/// `found` has the objects that exist in Kubernetes. A *member* is the node of one pod.
 pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
     for pool in &plan.pools {
         let Some(set) = found.sets.iter().find(|set| name(set) == pool.name) else { continue };
+        // The class in the StatefulSet's claim template.
         let class = text(&template(set)["spec"]["storageClassName"]);
         ensure(pool.class.as_ref().is_none_or(|planned| planned == class), || {
             format!(

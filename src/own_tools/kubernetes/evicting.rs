@@ -92,6 +92,7 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
     let members = job.plan.members();
     let mut watcher = Watcher { cluster, controllers: None, time_limit: job.timeout() };
     loop {
+        // List the pods to replace anew in each round. Skip those that the plan has dropped.
         let mut pods = due(job).await?;
         pods.retain(|pod| members.contains_key(name(pod)));
 
@@ -114,6 +115,7 @@ pub(super) async fn replace_all(job: &Job, cluster: &mut Cluster) -> Result<(), 
         let Some(index) = order::next(&nodes, active_controller) else { return Ok(()) };
         let pod = &pods[index];
         say(&format!("{} restarts\n", name(pod)));
+        // The options evict exactly this pod, and not a later one of the same name.
         job.kubernetes.evict(name(pod), &exactly(pod)).await?;
 
         // The StatefulSet creates a pod of the same name, with another uid.

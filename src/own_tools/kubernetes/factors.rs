@@ -44,15 +44,20 @@ pub(super) struct Factors {
 }
 
 impl Factors {
-    /// Works out the factor of the brokers' own topics and of each topic in the plan. Without a
-    /// stated number, a topic gets the configured default, and loses only the replicas that
-    /// `record` says the chart has added.
+    /// Works out the replication factor of the brokers' own topics and of each topic in the plan.
+    /// Without a stated number, a topic gets the configured default, and loses only the replicas
+    /// that `record` says the chart has added.
+    ///
+    /// A `Factor` has two rules. A partition with fewer than `wanted` replicas is raised to that.
+    /// One with more than `lower_to` and at most `lower_from` replicas is lowered to `lower_to`.
     pub(super) fn new(plan: &Plan, record: &Record) -> Self {
         let brokers = plan.broker_ids();
-        // Reads the default factor from the setting `PREFIX.replication.factor` of the nodes.
+        // Reads the default factor from the setting `PREFIX.replication.factor`, and caps it at the
+        // number of brokers. `Known` is the nodes' configuration, as far as a Job can know it.
         let default_factor = |topic: &str, known: &Known, prefix: &str| {
             let wanted =
                 known.number(&format!("{prefix}.replication.factor"))?.min(brokers.len()).max(1);
+            // A topic that no Job has raised gets 0 for both, and so is never lowered.
             let (raised_from, raised_to) = record.raised.get(topic).copied().unwrap_or_default();
             let factor =
                 Factor { wanted, lower_to: raised_from.max(wanted), lower_from: raised_to };
@@ -74,6 +79,7 @@ impl Factors {
         let controllers = Known::for_controllers(plan);
         for topic in &plan.topics {
             if let Some(Ok(wanted @ 1..)) = topic.replicas.map(usize::try_from) {
+                // The values state the number, so any partition with more replicas is lowered.
                 let factor = Factor { wanted, lower_to: wanted, lower_from: usize::MAX };
                 topics.insert(topic.name.clone(), factor);
             } else if let Some(known) = &controllers {
@@ -122,6 +128,8 @@ impl Factors {
 /// Adds and removes replicas until each topic has its wanted factor.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let factors = Factors::new(&job.plan, &job.record());
+    // Judge by the layout that there will be when the present moves have ended. `lowered` and
+    // `raised` return the new replicas of the partitions that have too many, or too few.
     let layout = until(job.timeout(), async || moves::final_layout(cluster).await).await?;
     let is_done = factors.lowered(&layout).is_empty()
         && factors.raised(&layout).is_ok_and(|targets| targets.is_empty());

@@ -197,8 +197,9 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
         if matches!(state, State::Running(_)) { Some(job.client(&plan.brokers)?) } else { None };
     topics::check(job, running.as_mut()).await?;
 
-    // Nodes that are in no cluster have nothing to hand over, but the others must be restarted without
-    // them, which is not possible under the plan of an earlier chart.
+    // Leaving nodes must be released, unless no cluster has ever formed: then they have nothing to
+    // hand over. But the other nodes must then be restarted without them, which the Job cannot do
+    // if the plan comes from the chart of an earlier release.
     let must_release = !leaving.is_empty() && !matches!(state, State::Unformed);
     ensure(must_release || leaving.is_empty() || plan.is_current(), || {
         format!(
@@ -213,11 +214,15 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     disks::enlarge_claims(job, &found, is_dry_run).await?;
 
     // All checks have passed, and the changes begin.
+    // The second Job of an earlier upgrade may still run, and would work towards its own values.
     objects::end_earlier_job(job).await?;
     // That Job may have written the record until it ended.
     job.read_record().await?;
     job.note(|record| {
-        // Note the value of `min.insync.replicas` that comes from the chart, and not from a person.
+        // A later step must tell a `min.insync.replicas` that comes from the chart from one that a
+        // person has set, so note the values that may be the chart's. If brokers exist but nothing
+        // is recorded yet, that is the chart's usual value for their number. Otherwise, unless the
+        // cluster runs, it is the value in the nodes' files.
         let brokers = plan::brokers(&found.members).len();
         if record.volumes.is_empty() && brokers > 0 {
             record.min_in_sync.insert(configs::usual_min_in_sync(brokers));
@@ -232,6 +237,7 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     })
     .await?;
 
+    // Create the missing Secrets, each with a random password.
     passwords::make(job).await?;
     let is_dry_run = false;
     disks::enlarge_claims(job, &found, is_dry_run).await?;
@@ -240,10 +246,13 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
         state = survey::state(job, &found, &leaving).await?;
     }
 
+    // Label the pods of an earlier chart, so that the new Services and budgets select them.
     let mut stuck = job.pods().await?;
     objects::label_pods(job, &stuck).await?;
 
-    // Delete the pods that a rolling update would never replace.
+    // Delete the pods that a rolling update would never replace, because they never get ready.
+    // First delete, without their pods, the StatefulSets that would recreate such a pod as it was,
+    // or whose claim template has another size than planned. The upgrade creates them again.
     stuck.retain(|pod| pods::is_stuck(plan, &found.members, &state, pod));
     disks::release_sets(job, &found.sets, &stuck).await?;
     evicting::delete(job, &stuck).await
@@ -254,6 +263,8 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
 async fn finish(job: &Job) -> Result<(), Failure> {
     job.read_record().await?;
     let cluster = &mut job.client(&job.plan.brokers)?;
+    // If the Job replaces outdated pods, and not their StatefulSets, it begins with those that do
+    // not run, since the cluster may need them to become healthy.
     if job.plan.evicts {
         evicting::replace_stuck(job).await?;
     }
@@ -272,11 +283,14 @@ async fn finish(job: &Job) -> Result<(), Failure> {
         // The default `min.insync.replicas` may fall at once, but rise only after the moves.
         let may_rise = false;
         topics::apply_default(job, cluster, may_rise).await?;
+        // Wait for the planned nodes to join. Then delete the objects that a failed revision has
+        // left, and unregister the nodes that the plan has dropped.
         scaling::await_members(job, cluster).await?;
         objects::remove_leftovers(job, cluster).await?;
         scaling::unregister_departed(job, cluster).await?;
         // Finish or cancel the moves of an interrupted Job. No broker is leaving at this point.
         moves::take_over(job, cluster, &plan::Ids::new()).await?;
+        // Restart the outdated pods, and record the nearly empty brokers, which are filled below.
         evicting::replace_all(job, cluster).await?;
         scaling::note_new_brokers(job, cluster).await?;
 
@@ -290,6 +304,7 @@ async fn finish(job: &Job) -> Result<(), Failure> {
             topics_outcome = topics::apply(job, cluster, may_create).await;
         }
 
+        // Give the topics their replication factors, and the new brokers their share of replicas.
         combine_failures([
             factors::apply(job, cluster).await,
             scaling::fill_new_brokers(job, cluster).await,

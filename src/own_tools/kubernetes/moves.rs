@@ -87,7 +87,8 @@ pub(super) async fn take_over(
     leaving: &Ids,
 ) -> Result<(), Failure> {
     let record = job.record();
-    // A cordoned broker takes no new replicas. A Job cordons the brokers that it empties.
+    // A Job cordons the brokers that it empties. `emptied` are those that an earlier Job or this
+    // one empties, and `spared` those that an earlier Job has cordoned, but that the plan keeps.
     let staying = job.plan.broker_ids();
     let emptied = &record.cordoned | leaving;
     let spared = &record.cordoned & &staying;
@@ -95,19 +96,23 @@ pub(super) async fn take_over(
     let mut ongoing =
         until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
 
-    // A move is a Job's if it empties a broker, or adds replicas while a Job has saved the throttles.
+    // Tell a Job's moves from those of a person. A move is a Job's if it empties such a broker. It
+    // is also a Job's if it fills a new broker or raises a topic's replication factor as recorded,
+    // while the record has saved throttles, which it has only while a Job moves replicas.
     let has_moves_of_job = ongoing.iter().any(|(partition, moving)| {
         let fills = any_among(&moving.adding, &record.filling)
             || record.raised.contains_key(&partition.topic);
         any_among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
     });
     if has_moves_of_job {
-        // `restore_throttles` removes the throttles only if the record has some to restore.
+        // `restore_throttles` removes the moves' throttles only if the record has saved throttles.
+        // So make sure that it has an entry, even an empty one.
         job.note(|record| {
             record.throttles.get_or_insert_default();
         })
         .await?;
 
+        // A move runs against the plan if it empties a broker that stays, or fills one that leaves.
         let are_against_plan = ongoing.values().all(|moving| {
             any_among(&moving.removing, &spared) || any_among(&moving.adding, leaving)
         });
@@ -122,7 +127,8 @@ pub(super) async fn take_over(
         throttle::between_brokers(cluster, &moves, job.plan.throttle.unwrap_or(i64::MAX)).await?;
         moving::follow(cluster).await?;
     } else if ongoing.is_empty() && job.plan.throttle.is_some() {
-        // A Job of an earlier release has kept no record of its throttle.
+        // A Job of an earlier release may have left its throttle without recording it. Saving the
+        // permanent throttles now makes `restore_throttles` remove all others.
         save_throttles(job, cluster).await?;
     }
 
@@ -143,6 +149,8 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
 
     let saved = until(job.timeout(), async || {
         let mut saved = Throttles::default();
+        // `LISTS` are the topic settings that list the throttled replicas, and `RATES` are the broker
+        // settings with the throttled rates.
         for batch in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
             saved.topics.extend(settings::topic_values(cluster, batch, &LISTS).await?);
         }
@@ -178,6 +186,7 @@ async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failu
     let layout = idle_layout(job, cluster).await?;
     until(job.timeout(), async || moving::clear_all_throttles(cluster).await).await?;
 
+    // Give each broker its saved rates back, and then each topic its lists of throttled replicas.
     for id in layout.brokers.keys() {
         set_for_broker(job, *id, &RATES, saved.brokers.get(&id.to_string())).await?;
     }

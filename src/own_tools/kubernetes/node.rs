@@ -30,6 +30,8 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
         .and_then(|index| first.checked_add(index))
         .ok_or_else(|| Failure::misread("--pod needs a name that ends with an index"))?;
 
+    // The chart gives all pods the same pattern for the advertised listeners. An external address
+    // or port in it comes from the pod's own Service.
     let pattern = std::env::var(ADVERTISED).unwrap_or_default();
     let mut advertised = pattern.replace("{pod}", pod).replace("{id}", &id.to_string());
     if advertised.contains("{address}") || advertised.contains("{port}") {
@@ -37,8 +39,11 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     }
 
     let mut node = Command::new(std::env::current_exe().unwrap_or_else(|_| "vltava".into()));
+    // `--like apache` makes it read `KAFKA_*` variables as the image of Apache Kafka does.
     node.args(["container", "--like", "apache"]);
     node.env("KAFKA_NODE_ID", id.to_string()).env(ADVERTISED, advertised);
+    // If the rack cannot be looked up, keep that of this pod's former container: a later revision
+    // may have removed the right to read it.
     let rack = match rack(parsed).await {
         Ok(rack) => rack,
         Err(failure) => Some(former_setting("broker.rack").ok_or(failure)?),
@@ -47,6 +52,7 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
         Some(rack) => node.env(RACK, rack),
         None => node.env_remove(RACK),
     };
+    // `exec` returns only if it fails.
     Err(Failure::new(format!("the node cannot be started: {}", node.exec())))
 }
 

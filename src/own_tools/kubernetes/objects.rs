@@ -15,9 +15,11 @@ use vltava_tools::say;
 /// The label with the chart's `name`, which tells the clusters of one release apart.
 const CLUSTER: &str = "vltava/cluster";
 
-/// Fails if Kubernetes would refuse the change of a Service. Otherwise the upgrade would fail halfway,
-/// after Helm has changed other objects.
+/// Fails if Kubernetes would refuse the change of a Service: if a planned node port belongs to
+/// another Service, or if the class of a load balancer changes. Otherwise the upgrade would fail
+/// halfway, after Helm has changed other objects.
 pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
+    // `external` are the planned Services that have a fixed node port or class.
     if job.plan.external.is_empty() {
         return Ok(());
     }
@@ -77,10 +79,12 @@ pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure>
 /// Deletes the objects that only a failed revision had. Helm overlooks them, because it compares new
 /// values with the last revision that succeeded. Their nodes first hand over their replicas and votes.
 pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+    // The chart of an earlier release gives its Jobs fewer rights.
     if !job.plan.is_current() {
         return Ok(());
     }
 
+    // Find the StatefulSets and the pods that the plan does not have, and release their nodes.
     let members = job.plan.members();
     let mut sets = job.sets().await?;
     let mut pods = job.pods().await?;
@@ -97,7 +101,8 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
         scaling::release(job, cluster, &leaving).await?;
     }
 
-    // Add the cluster's Services and disruption budgets that the plan does not have.
+    // Add the cluster's Services and disruption budgets that the plan does not have. A person's
+    // copy of such an object has the same labels, so take only those that a template has made.
     let labels = job.plan.labels.iter().map(|(key, value)| format!("{key}={value},"));
     let selector = format!("{}{CLUSTER}={}", labels.collect::<String>(), job.plan.name);
     let mut leftovers = vec![(SETS, sets), (PODS, pods)];

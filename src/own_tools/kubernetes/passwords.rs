@@ -20,7 +20,8 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
     let kubectl = job.plan.kubectl();
     let in_use = job.record().passwords;
 
-    // The Job would give a missing Secret a new password, which is only harmless if nobody uses the old.
+    // The Job would create a missing Secret with a new password. That is harmless only if nobody
+    // uses the old one: neither the nodes among themselves (`NAME-nodes`), nor any client.
     for name in &job.plan.passwords {
         if job.kubernetes.get(SECRETS, name).await?.is_some() {
             continue;
@@ -40,7 +41,8 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
         })?;
     }
 
-    // A chart that depends on this one may make the other Secrets in this very upgrade.
+    // `chart` is set if this chart is a dependency of another one. That one may make the remaining
+    // Secrets in this very upgrade, so they cannot be required yet.
     if !job.plan.chart.is_empty() {
         return Ok(());
     }

@@ -155,6 +155,7 @@ pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Val
     let Some(template) = pool.and_then(|pool| pool.template.as_ref()) else { return false };
     let Some(member) = existing.get(pod_name) else { return false };
 
+    // Each pod has an annotation that identifies the template from which it was made.
     let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
     let is_useless = match state {
         // No cluster has formed yet. The node waits for the controllers that it has read at its start,
@@ -168,6 +169,8 @@ pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Val
         State::Running(layout) => layout.voters.get(&member.id) != Some(&true),
         State::Unknown => false,
     };
+    // The pod is stuck if it is outdated, is not being deleted already, and is not ready, either
+    // because its node is of no use to the cluster, or because its container does not run.
     is_outdated
         && pod["metadata"]["deletionTimestamp"].is_null()
         && !is_ready(pod)

@@ -39,6 +39,7 @@ pub(super) async fn check_release(
     leaving: &Members,
 ) -> Result<(), Failure> {
     let factors = Factors::new(&job.plan, &job.record());
+    // Retry until the cluster can be asked at all. `verdict` then says whether the nodes can leave.
     let (verdict, are_all_up) = until(job.timeout(), async || {
         judge_release(job, cluster, leaving, &factors).await.map_err(|Failure { why, .. }| {
             Failure::new(format!(
@@ -51,7 +52,8 @@ pub(super) async fn check_release(
     if verdict.is_ok() || are_all_up {
         return verdict;
     }
-    // The node that is missing may only be restarting.
+    // The verdict is negative while a node is down. That node may only be restarting, so judge
+    // again for a while.
     until(job.patience(), async || {
         let (verdict, _) = judge_release(job, cluster, leaving, &factors).await?;
         verdict
@@ -209,12 +211,14 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
             let voters =
                 quorum.current_voters.iter().filter(|voter| leaving.contains(&voter.replica_id));
             let next = voters.min_by_key(|voter| {
+                // `false` sorts first: a voter that does not follow, and then one that is not active.
                 let follows = layout.voters.get(&voter.replica_id).copied();
                 let is_active = voter.replica_id == quorum.leader_id;
                 (follows, is_active)
             });
             let Some(voter) = next else { return Ok(()) };
 
+            // Before each removal, check that the voters that stay can carry the quorum alone.
             check_voters(&layout, leaving)?;
             let request = RemoveRaftVoterRequest {
                 cluster_id: None,
@@ -292,9 +296,13 @@ pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<()
 pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let members = job.plan.members();
     let controllers = &mut job.controllers()?;
+    // Wait until the pods of the dropped nodes are gone, and list the brokers and the controllers
+    // that are still registered.
     let (brokers, voters) = until(job.timeout(), async || {
         let pods = job.pods().await?;
-        // A node may have restarted after it was released. The quorum may then need it to give up its vote.
+        // A controller that has restarted after it gave up its vote has taken the vote again.
+        // Remove such votes in each attempt, while the pods still exist, because the quorum may
+        // need those very nodes to agree to it.
         let of_controllers = true;
         let voters = departed(job, controllers, of_controllers).await?;
         remove_voters(job, cluster, &voters).await?;
@@ -317,6 +325,7 @@ pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Res
         // A cordon would outlive the registration, and keep replicas away from the next broker with this id.
         moves::uncordon(job, &[broker_id].into()).await?;
         let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
+        // "Not registered" counts as success, since an earlier attempt may have succeeded.
         until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
             .await?;
         say(&format!("broker {broker_id} is unregistered\n"));

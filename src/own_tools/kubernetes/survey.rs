@@ -65,6 +65,9 @@ impl Found {
 
 /// Asks the controllers whether they have ever formed a cluster, and if so reads its layout. Fails if
 /// the running nodes refuse this Job's login or certificate, since they would refuse new pods too.
+///
+/// The result is `Unformed` only if that is certain: each controller either says that it has never
+/// been in a cluster, or has no volume, and no broker answers. In doubt it is `Unknown`.
 pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result<State, Failure> {
     // Before an installation, the files with the Job's credentials do not exist.
     let Ok(pool) = connections(job) else { return Ok(State::Unknown) };
@@ -72,7 +75,7 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
         return Ok(State::Unknown);
     }
 
-    // The plan lacks the addresses of the controllers that leave.
+    // The plan lacks the addresses of the controllers that leave. 9090 is the chart's controller port.
     let leaving_controllers = leaving
         .iter()
         .filter(|(_, member)| member.identity.controller)

@@ -43,6 +43,7 @@ impl Present {
         // The empty broker id stands for all brokers.
         let cluster_wide = dynamic_settings(cluster, "").await?;
         let mut present = Self { cluster_wide, ..Self::default() };
+        // Ask for all topics, and create none.
         for topic in cluster.metadata(None, false).await?.topics {
             // Take the smallest count, because a partition that moves has more replicas for a while.
             let replicas = topic
@@ -132,7 +133,8 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
     let knows_topics = present.is_some();
     let present = present.unwrap_or_default();
 
-    // With the empty prefix, a configuration counts only if all its settings are known.
+    // The configuration that the brokers will have. It is `None` if the Job does not know one of the
+    // settings that begin with the given prefix, which here is empty and so covers all of them.
     let config = present.config(job, Known::for_brokers(&job.plan).as_ref(), "");
     let controllers = Known::for_controllers(&job.plan);
     // A topic that is older than a rule need not meet it, so rules can be checked only if the
@@ -147,6 +149,7 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
 
     let mut checker = Checker {
         changes: present.changes(job),
+        // Kafka refuses a topic whose name differs from another's only in dots and underscores.
         names: present
             .sizes
             .keys()
@@ -180,7 +183,9 @@ struct Checker {
 }
 
 impl Checker {
-    /// Fails with the reason why the cluster would refuse `topic`.
+    /// Fails with the reason why the cluster would refuse `topic`. Checks the values of its
+    /// settings and its name. Then, as far as the Job knows the nodes' configuration, checks that
+    /// the brokers would accept the change of settings, and that it breaks no rule for topics.
     fn check(&mut self, topic: &Topic) -> Result<(), String> {
         let name = &topic.name;
         validate_topic_values(&topic.config)?;
@@ -196,6 +201,7 @@ impl Checker {
         };
         let current = self.present.own.get(name);
         let settings = &change.applied_to(current.unwrap_or(&Settings::new()));
+        // A new topic has no earlier settings, so its planned ones stand in for them.
         dynamic::validate_topic_change(config, current.unwrap_or(settings), settings)
             .map_err(|error| error.text().to_string())?;
 
@@ -217,6 +223,7 @@ impl Checker {
                     if topic.partitions.is_some() { new.partitions.max(count) } else { count };
                 let replicas =
                     if topic.replicas.is_some() { new.replicas } else { new.replicas.max(factor) };
+                // It may go on breaking a rule that it breaks already.
                 rules.newly_broken(rules, old, topic_rules::Topic { partitions, replicas, ..new })
             }
             None => rules.broken_by(new),
@@ -293,6 +300,8 @@ pub(super) async fn apply(
         changes.iter().map(|(name, change)| (name.clone(), change.during.clone())).collect_map();
     job.note(|record| record.topics.clone_from(&recorded)).await?;
 
+    // First change the settings of the topics that exist. `kept` are the settings that stay although
+    // they have left the plan.
     let mut outcomes = Vec::new();
     for (name, change) in changes.into_iter().filter(|(name, _)| present.sizes.contains_key(name)) {
         for key in &change.kept {
@@ -348,7 +357,8 @@ async fn create_or_grow(
     let Topic { name, partitions, replicas, config } = topic;
     // The topic exists, and has enough partitions, or the plan states no number.
     if let Some(count) = count.filter(|count| Some(*count) >= *partitions) {
-        // The values of an earlier revision cannot be edited, so a failure would make a rollback impossible.
+        // A topic with too many partitions only gets a warning. A failure would make it impossible
+        // to roll back to a revision with fewer partitions, whose values cannot be edited.
         if partitions.is_some_and(|wanted| wanted < count) {
             complain(&format!("topic {name} keeps its {count} partitions: it cannot get fewer\n"));
         }
@@ -376,7 +386,8 @@ async fn create_or_grow(
         Err(error) => return Err(error.into()),
     }
 
-    // The topic exists. A client may have created it a moment ago, without the settings.
+    // The topic exists: either it only lacks partitions, or a client has created it a moment ago,
+    // without the settings.
     alter(cluster, name, all_settings).await?;
     let existing =
         cluster.retry(async |cluster| topics::find(cluster, name).await).await?.partitions;

@@ -49,6 +49,7 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     }
 
     for name in recorded.keys().filter(|name| !wanted.contains_key(*name)) {
+        // Deleting a user means deleting its SCRAM credential, and adding none.
         let deleted = [Mechanism::Sha512];
         match cluster.retry(async |cluster| users::alter(cluster, name, &deleted, &[]).await).await
         {
@@ -71,6 +72,7 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     }
     job.note(|record| record.users = wanted).await?;
 
+    // A password that cannot be set holds up no other.
     let mut outcomes = Vec::new();
     for user in users {
         outcomes.push(set_password(job, cluster, user).await);

@@ -92,6 +92,9 @@ impl Notes {
 
 /// Finds everything that would go wrong if clients moved from the source to the destination.
 /// `mirrors` are the topics of the link, and `accepted` turns some obstacles into mere differences.
+///
+/// Checks which topics are mirrored, then the progress and the settings of each, and then what
+/// belongs to a whole cluster: the offsets of groups, permissions, schemas and clocks.
 pub(super) fn judge(
     source: &Side,
     destination: &Side,
@@ -113,7 +116,8 @@ pub(super) fn judge(
     for described in running {
         check_progress(&mut notes, described);
         let name = &described.topic;
-        // The source hides (masks) some fields from users without a permission, as from the link's.
+        // The source hides (masks) some fields from users who lack a permission. If the link's user
+        // lacks it, the mirrored records have arrived without those fields.
         if described.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
             let cause =
                 "records have arrived without their masked fields, and a failover loses them";
@@ -140,6 +144,7 @@ pub(super) fn judge(
         }
     }
 
+    // `both` returns `None`, and notes the groups as unchecked, if a cluster has not answered.
     if let Some((in_source, in_destination)) =
         notes.both("groups", &source.groups, &destination.groups)
     {
@@ -149,6 +154,7 @@ pub(super) fn judge(
     compare_registries(&mut notes, source, destination);
     compare_clocks(&mut notes, source.clock_ms.zip(destination.clock_ms));
 
+    // Equal notes on different subjects make one finding, which names some of those subjects.
     let mut findings = Findings::default();
     let Notes(grouped) = notes;
     for ((level, kind, cause, next), places) in grouped {
@@ -188,7 +194,8 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
         notes.add(Obstacle, "topics", "the cluster mirror", "it mirrors no topic", next);
     }
 
-    // Only a source that supports fencing answers which topics it mirrors back.
+    // `mirrored_back` lists the topics that the source mirrors from the destination. A source that
+    // cannot answer this question does not support fencing either.
     if source.mirrored_back.is_none() {
         let cause = "it runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no client on";
         notes.add(
@@ -218,6 +225,7 @@ fn check_progress(notes: &mut Notes, Described { topic, mirror, partitions }: &D
     for status in partitions {
         let partition = format!("{topic}-{}", status.partition);
         let is_late = status.lag_ms.is_some_and(|ms| ms >= LAGGING_MS);
+        // The first problem that applies is noted. Most are obstacles, since records would be lost.
         let (level, kind, cause) = match (status.state(mirror.phase), problem(status)) {
             (State::Failed, why) => (Obstacle, "state", format!("failed: {}", why.unwrap_or(""))),
             (State::Paused, _) => (Obstacle, "state", "paused: new records would be lost".into()),
@@ -308,6 +316,7 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
         if kind == "compaction" && !is_compacted {
             continue;
         }
+        // `limit` reads a setting as a number, with "unlimited" as the largest.
         if let (Some(here), Some(there)) = (limit(in_destination, key), limit(in_source, key))
             && here < there
         {
@@ -356,6 +365,7 @@ fn compare_features(
         notes.add(Difference, "clients", name, cause, next);
     }
 
+    // A topic whose records are in an object store at the source is mirrored onto local disks.
     if let Some(kind) = remote_kind(|key| in_source.settings.get(key).map(String::as_str)) {
         let cause = format!(
             "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
@@ -462,11 +472,13 @@ fn compare_rights(notes: &mut Notes, source: &Side, destination: &Side, accepted
 fn compare_acls(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
     // The pair has the ACLs of the source and of the destination, each `None` if it uses none.
     match notes.both("acls", &source.acls, &destination.acls) {
+        // The destination has a policy instead of ACLs. In the texts, "there" is the destination.
         Some((_, None)) if destination.has_policy => {
             let cause = "Open Policy Agent decides there, and its policy cannot be compared";
             let next = "make sure that it allows the same as the source";
             notes.add(Difference, "acls", "the destination", cause, next);
         }
+        // Only the source has a policy. That is an obstacle if the destination checks nothing at all.
         Some((_, _)) if source.has_policy => {
             let cause =
                 "Open Policy Agent decides in the source, and not there: its policy would not hold";

@@ -129,6 +129,7 @@ pub(super) async fn side(cluster: &mut Cluster) -> Result<Side, ClientError> {
 /// in-sync replicas are the lowest among its partitions.
 async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, ClientError> {
     let mut topics = BTreeMap::new();
+    // Ask for all topics, and create none.
     for topic in cluster.metadata(None, false).await?.topics {
         let partitions = &topic.partitions;
         let summary = Topic {
@@ -149,6 +150,7 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
         topics.insert(topic.name.unwrap_or_default(), summary);
     }
 
+    // The compared settings, and those that switch on schema validation or object storage.
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
     for (name, settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await? {
         topics.entry(name).and_modify(|topic| topic.settings = settings);

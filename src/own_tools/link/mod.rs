@@ -86,6 +86,7 @@ pub(super) async fn findings(
     let mut source = look::side(source_cluster).await.map_err(at_source)?;
     let mut destination = look::side(cluster).await?;
 
+    // The schemas are compared only if the options name the registries of both clusters.
     let source_registry = registry_properties(parsed, "source-registry", "source-config")?;
     let destination_registry = registry_properties(parsed, "registry", "command-config")?;
     let registries = source_registry.zip(destination_registry);
@@ -120,6 +121,7 @@ pub(super) async fn findings(
     };
 
     let mut findings = judge::judge(&source, &destination, &topics, &accepted);
+    // Add what the link's latest sync of offsets, ACLs and the like has left undone.
     judge::sync(&mut findings, &copier_status(cluster, &link.name).await?);
     if switched.is_some() {
         // A planned switch waits for the last records and offsets, and itself names the topics that

@@ -208,13 +208,16 @@ pub(super) fn text(topics: &[Described]) -> String {
             total(topics)
         )
     };
+    // Even a graceful stop does not bring the records that retention has deleted, nor the fields
+    // that the source has hidden (masked) from the link's user.
     let caveats: String = topics
         .iter()
         .flat_map(expired_lines)
         .chain(topics.iter().filter_map(masked_line))
         .collect();
 
-    // If the topics differ, print the first of these that applies, which needs the most care.
+    // A topic's `handover` says whether the source refuses writes to it now. If the topics differ,
+    // print the first of these texts that applies, which is the one that needs the most care.
     let fates = [
         (Handover::Unfenced, "The source cannot be fenced: keep its producers away from it.\n"),
         (

@@ -138,6 +138,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "create" => {
             let settings = properties(parsed, "mirror-config")?.into_iter().collect_map();
             mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
+            // Wait a moment for the link's first sync, which reveals a wrong address or password.
             warn_of_first_round(cluster, name).await;
             "created"
         }
@@ -229,8 +230,9 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
 /// `--source-profile`, or of the link. The brokers do not reveal the link's secrets, so a source that
 /// is not PLAINTEXT needs the user's own credentials.
 pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
-    // Apart from `--start`, only a switch of clients and its check ask the source. An offer is a link
-    // at the source that merely opens connections for the destination.
+    // The callers are `--start`, and the commands that move clients or check such a move. No client
+    // can move over a link that renames topics with a prefix. Nor can it over an *offer*, which is
+    // the source's end of a link, and merely opens connections for the destination.
     if !parsed.has("start") && (link.prefix().is_some() || link.is_offer()) {
         return Err(Failure::new(format!(
             "no client can move over '{}', which renames topics or only opens connections: `cluster-mirrors --describe` \
@@ -254,6 +256,7 @@ pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     }
 
     let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
+    // The last argument is the client id.
     let cluster = tool::cluster(server, &properties, "adminclient-2")
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     Ok(cluster.within(SOURCE_TIMEOUT))
@@ -338,7 +341,8 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         texts.push(report::text(link, &link_sync, &link_topics));
     }
 
-    // After a switch, a cluster redirects its clients. If it cannot be asked, this line is left out.
+    // After a switch, a cluster redirects its clients to the source of a link, which `moved_to`
+    // names. If the cluster cannot be asked about that, the line is left out.
     let moved_to =
         questions::ask(cluster, &BrokersQuestion).await.unwrap_or_default().side.moved_to;
     let mut json = json!({"mirrors": json});

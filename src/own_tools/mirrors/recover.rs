@@ -23,6 +23,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     let topics = live_topics(parsed, cluster).await?;
 
     // A cut is the records of one partition that its source lacks, and that would be truncated.
+    // Not all cuts are known if a partition has no leader to ask.
     let (cuts, are_cuts_known) = preview_cuts(cluster, &topics).await;
     let truncates = may_truncate && !is_dry;
     if !parsed.has("json") {
@@ -33,6 +34,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     if is_dry {
         let names = Vec::from_iter(topics.iter().map(|described| described.topic.clone()));
         let results = mirrors::many::rehearse(cluster, &names, action).await;
+        // `accepted` prints the refusals, and returns the other topics.
         let is_accepted = accepted(names, &results).len() == topics.len();
         let json = json!({"retried": [], "truncated": false, "cuts": cuts});
         print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");

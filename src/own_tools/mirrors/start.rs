@@ -38,7 +38,8 @@ pub(super) async fn start(
         return start_as(parsed, cluster, &source_names, topic, options).await;
     }
 
-    // Find each topic's name in this cluster, and skip the topics that are mirrored already.
+    // Find each topic's name in this cluster, which may differ from that at the source: a running
+    // mirror has a name already, and a new one gets it from the link. Skip the running mirrors.
     let stored = mirrors::stored(cluster, None).await?;
     let local_names =
         BTreeMap::from_iter(running(&stored, name).map(|described| {
@@ -53,6 +54,7 @@ pub(super) async fn start(
         })
         .partition(|topic| mirrored.contains(topic));
 
+    // A cut is the records that a partition of an existing topic would lose by becoming a mirror.
     let mut cuts = preview_cuts(cluster, name, &topics).await?;
     let is_allowed = cuts.is_empty() || options.truncate;
     let mut started = Vec::new();
@@ -60,9 +62,11 @@ pub(super) async fn start(
         let starting = retry_while_link_is_unknown(cluster, async |cluster| {
             Ok(many::start(cluster, name, &topics, options).await)
         });
+        // `accepted` prints the refusals, and returns the other topics.
         started = accepted(topics.clone(), &starting.await?);
         // A topic that has not started loses nothing.
         cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
+        // Wait until the leaders know of the start, so that the next command finds the topics.
         await_leaders(cluster, name, &started).await;
     }
 
@@ -167,8 +171,9 @@ async fn source_topics(
         .any(|option| parsed.has(option));
     let names = match plain_names(&parsed.values("topics").join(",")) {
         Some(names) => names,
-        // A pattern needs the list of topics. Ask through the brokers: only they have the link's
-        // login, and perhaps only they reach the source.
+        // A pattern needs the list of topics. The source requires a login that the user has not
+        // given, so ask through this cluster's brokers: only they have the link's login, and perhaps
+        // only they reach the source. Leave out the topics that hold a cluster's own state.
         None if link.protocol() != "PLAINTEXT" && !has_source_option => {
             let answer =
                 mirrors::questions::ask(cluster, &TopicsQuestion(link.name.clone())).await?;
@@ -185,6 +190,7 @@ async fn source_topics(
         }
     };
 
+    // Apply `--topics` and `--exclude`.
     let mut wanted = Vec::new();
     for name in names {
         if choice.has(&name)? {

@@ -45,7 +45,7 @@ pub(super) async fn stop(
     };
 
     // Refuse a graceful stop if records have arrived without fields that the source hides (masks)
-    // from the link's user.
+    // from the link's user. A topic in `Sealing` is already being detached, and does not count.
     let running = topics
         .iter()
         .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
@@ -62,10 +62,12 @@ pub(super) async fn stop(
         follow(cluster, &requested.into_iter().collect(), Duration::from_secs(seconds)).await?;
     let (stopped, waiting): (Vec<_>, Vec<_>) = states.into_iter().partition(loss::is_writable);
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
+    // The link may have copied ACLs from the source that deny writes to these topics.
     warn_of_denials(cluster, &stopped).await;
 
     check_all_stopped(cluster, name, action, &waiting, seconds).await?;
 
+    // The topics that have stopped during this command, but not gracefully.
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
     if action == Action::Stop && !unconfirmed.is_empty() {
         return Err(Failure::new(format!(

@@ -35,7 +35,7 @@ pub(super) fn members(
         Member { id: *id, host, controller: Some(address), votes: true }
     }));
 
-    // Kafka 3.9 names no fenced broker: only its replicas show that it exists.
+    // Kafka 3.9 does not list fenced brokers, so such a broker shows only in the replica lists.
     let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
     let mut unnamed: BTreeSet<_> = replicas.copied().collect();
     for member in &members {

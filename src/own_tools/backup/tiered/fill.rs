@@ -123,6 +123,9 @@ impl<'a> Target<'a> {
 
     /// Builds the log inside the directory `work_dir`, and then swaps it with the empty partition.
     /// Returns `false` if offsets are, or may be, missing.
+    ///
+    /// Copies one part after another, in the order of their offsets. A gap between them is reported
+    /// and skipped. If a remote segment turns out to be damaged, the plan goes on without it.
     async fn build_and_swap(
         &self,
         work_dir: &Path,
@@ -144,6 +147,8 @@ impl<'a> Target<'a> {
         let log = self.open(&new_dir, plan.start, now)?;
         let mut writer = Writer { log, next: plan.start, batches: 0, now };
         let mut is_whole = !has_damage;
+        // `plan.ends` has the end of the usable offsets of each remote segment. Note the highest
+        // now, because the loop sets the end of a damaged segment to 0.
         let end = plan.ends.iter().copied().max().unwrap_or(0);
 
         // `part.copy` is the index of the part's remote segment, both in `keys` and in the plan.
@@ -151,6 +156,7 @@ impl<'a> Target<'a> {
             // No remote segment has the next offsets.
             if part.offsets.start > writer.next {
                 tell(missing(&(writer.next..part.offsets.start)));
+                // The markers of the open transactions may be lost in the gap, so abort them.
                 writer.abort_transactions(part.offsets.start, tell)?;
                 is_whole = false;
             }
@@ -206,7 +212,8 @@ impl Writer {
     /// Appends the offsets of `part` from the remote segment `key` as a new local segment. `end` is
     /// the offset after the last one of that remote segment.
     ///
-    /// Stops at the first damage, which is the inner error. The outer error ends the command.
+    /// Stops at the first damage in the remote segment, which is the inner error, and keeps what
+    /// was appended before it. The outer error ends the command.
     async fn copy(
         &mut self,
         archive: &Archive,
@@ -249,9 +256,11 @@ impl Writer {
                 if first >= self.next && last < part.offsets.end {
                     let start = to_append.len();
                     to_append.extend_from_slice(batch.bytes());
+                    // Set the batch's leader epoch to 0. The checksum does not cover that field.
                     to_append[start..][EPOCH].fill(0);
                     self.batches += 1;
                 }
+                // Move past this batch, but never backwards, and never beyond the end of the part.
                 self.next = self.next.max(min_offset.min(part.offsets.end));
             }
 
@@ -272,8 +281,12 @@ impl Writer {
         Ok(Ok(()))
     }
 
-    /// Aborts the open transactions by markers below `limit`. Their real markers may be among the missing records, and
-    /// without any, read_committed consumers would wait forever or get aborted records.
+    /// Aborts the open transactions by appending an abort marker for each. Their real markers may be
+    /// among the missing records, and without any, read_committed consumers would wait forever or
+    /// get aborted records.
+    ///
+    /// Each marker takes up one offset of the gap that follows. `limit` is the offset at which the
+    /// records go on, and the function fails if the markers do not fit below it.
     fn abort_transactions(&mut self, limit: Offset, tell: Tell<'_>) -> Result<(), Failure> {
         // Abort the oldest transaction first.
         let mut open: Vec<_> = self
@@ -311,10 +324,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the log, reads it back, and clears its producer state: the new cluster assigns those producer ids to
-    /// others.
+    /// Completes the log in `dir`: aborts the transactions that are still open, closes the log, and
+    /// reads it back to check that no batch is missing. Then clears its producer state, because the
+    /// new cluster assigns the same producer ids to other producers.
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
-        // At the end of the log there is room for any number of markers.
+        // No producer will ever end a transaction that is still open, so abort it. In a gap, the
+        // markers must fit below the next record. Here no record follows, so there is no limit.
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
         let snapshot_path = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));

@@ -76,8 +76,12 @@ pub(super) fn is_meant(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--from-tiered" || arg.starts_with("--from-tiered="))
 }
 
-/// Runs one of the steps, depending on the options: lists the remote segments, creates the topics in
-/// a running cluster, fills the partitions of a stopped node, or verifies the result.
+/// Runs one step of the restore, depending on the options, and returns the exit code:
+///
+/// * `--list` shows what the remote segments have.
+/// * `--verify` checks that the running cluster serves the restored records.
+/// * `--bootstrap-server` without these creates the topics in the running cluster.
+/// * With none of the three, the partitions are filled on the disk of the stopped node.
 pub(super) fn run(args: &[String]) -> i32 {
     command::execute(&PROGRAM, args, async |parsed| {
         let newest_bytes = command::number(parsed, "newest-bytes")?.map(i64::unsigned_abs);
@@ -96,6 +100,7 @@ pub(super) fn run(args: &[String]) -> i32 {
             return Ok(if is_whole { 0 } else { FAILED });
         }
 
+        // The master key with which the restored records are to be encrypted, if any.
         let named_key = parsed.value("encryption-key");
         let key = key_for_records(named_key, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
@@ -274,6 +279,7 @@ async fn masked_tags<'a>(
         return Ok(named.filter(|tags| *tags != "none"));
     }
 
+    // The user has not said. Look for a reason to believe that the topics had masked fields.
     let why = match masks::registry(cluster).await {
         Ok(state) => state
             .tagged_subjects()
@@ -315,6 +321,7 @@ async fn create_topics(
 
     let mut topics = Vec::new();
     for (name, (_, partitions)) in chosen {
+        // Partitions without remote segments are unknown, so go by the highest partition number.
         let partition_count = partitions.last().map_or(1, |last| *last as usize + 1);
         topics.push(Topic {
             name: name.clone(),
@@ -399,6 +406,8 @@ async fn fill_node(
 
         has_chosen_partition = true;
         let tell = |line: String| tell(format!("{partition}: {line}"));
+        // Only an empty partition of a new topic is filled. The inner error says why this
+        // partition must be left alone, for example because it has records.
         match Target::check(&dir.path, &partition, *id)? {
             Ok(mut target) => {
                 target.master.clone_from(&master);
@@ -419,6 +428,7 @@ async fn fill_node(
         }
     }
 
+    // Finding no partition is fine only if they are all on other brokers.
     if !has_chosen_partition {
         // The metadata log is in the first log directory by default.
         let configured = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));

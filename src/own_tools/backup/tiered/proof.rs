@@ -113,6 +113,7 @@ pub(super) async fn problem_in_cluster(
     survey: &Survey,
 ) -> Result<Option<String>, Failure> {
     let parts = survey.plan.parts();
+    // The sample is the first batch of the last intact remote segment.
     let Some(expected) = sample(archive, survey).await? else {
         // No remote segment is intact, so there is nothing to compare.
         return Ok(if survey.has_damage { Some(INCOMPLETE.to_owned()) } else { None });
@@ -123,6 +124,7 @@ pub(super) async fn problem_in_cluster(
     // A fetch returns at least one batch, however small its limit.
     let bytes_max = 1;
     let first = match Reader::new(partition).fetch(cluster, expected.base_offset, bytes_max).await {
+        // For an empty partition the outcome of the fetch does not matter.
         _ if end == 0 => return Ok(Some("it is empty: fill it on its broker".to_owned())),
         Err(error) if is_out_of_range(&error) => None,
         fetched => fetched?.first,
@@ -140,5 +142,6 @@ pub(super) async fn problem_in_cluster(
             copied.end - 1
         )));
     }
+    // The cluster has all that could be restored, but the remote segments may have gaps themselves.
     Ok(if survey.lacks_offsets() { Some(INCOMPLETE.to_owned()) } else { None })
 }

@@ -78,6 +78,7 @@ pub(super) async fn switch(
     let mut topics = Vec::from_iter(topics.into_iter().map(|described| described.topic));
     topics.sort_unstable();
 
+    // Only a switch that has begun and is unfinished gets past this `match`, and is resumed.
     let (current, is_decided) = match sides.status() {
         SwitchStatus::Opposed => {
             return Err(Failure::new(
@@ -193,6 +194,7 @@ async fn execute(
 ) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
     let mut switcher = Switcher::new(source, cluster, &tell);
+    // The cap keeps a huge `--timeout` from overflowing when it is added to the present time.
     let patience = Duration::from_secs(seconds.min(u32::MAX.into()));
     Box::pin(switcher.run(order, patience)).await.map_err(|failed| match failed {
         Failed::TakenBack(why) => Failure::new(format!(
@@ -258,6 +260,8 @@ async fn cancel(
     cluster: &mut Cluster,
     sides: &Sides,
 ) -> Result<i32, Failure> {
+    // The destination's stage tells. `Cancelled` is cancelled again, in case the source has not
+    // lifted its fences yet. From `Opening` on, the destination has decided.
     let serial = match sides.at_destination().map(|switch| (switch.stage, switch.serial)) {
         Some((Stage::Awaiting | Stage::Cancelled, serial)) => serial,
         Some((Stage::Opening | Stage::Serving, _)) => return Err(too_late()),

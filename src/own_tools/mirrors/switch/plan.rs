@@ -58,6 +58,7 @@ pub(super) async fn make(
 
     // Clients can be redirected only if no topic stays behind.
     let moves_clients = sides.left_behind(&topics).is_empty();
+    // The terms say what the switch moves. Both clusters store them.
     let terms = Terms {
         topics: switch::checksum_of(&topics),
         moves_clients,
@@ -82,7 +83,8 @@ pub(super) async fn make(
 
     let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, has_selected_topics);
-    // If the user has deliberately left topics behind, no client is redirected.
+    // If the user has deliberately left topics behind, no client is redirected, and these checks do
+    // not apply.
     if moves_clients || !has_selected_topics {
         judge_clients(&mut findings, source, cluster, &order.terms).await?;
         judge_group_settings(&mut findings, source, cluster).await?;
@@ -144,6 +146,7 @@ fn new_link(
     peers: &Peers,
     findings: &mut Findings,
 ) -> Result<Link, Failure> {
+    // The link is named after this cluster's profile, or else "back".
     let mut new =
         Link { name: parsed.value("profile").unwrap_or("back").to_owned(), ..link.clone() };
     // Keep what is mirrored, and drop the address and the login.
@@ -194,6 +197,7 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
         );
     }
 
+    // A topic cannot move if the source lacks it, mirrors it itself, or has fenced it already.
     let read_only = order.topics.iter().filter(|name| {
         let topic = sides.source.topics.get(*name);
         topic.is_none_or(|topic| topic.is_mirrored || topic.fence.is_some())
@@ -225,7 +229,8 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
         );
     }
 
-    // A topic in object storage at the source cannot become a mirror there.
+    // A topic in object storage at the source cannot become a mirror there. What `link check` has
+    // reported as a mere difference for such a topic is therefore an obstacle for a switch.
     let remote = findings
         .with_level(Level::Difference)
         .filter(|finding| finding.kind == "remote-storage")
@@ -270,7 +275,8 @@ async fn judge_clients(
         );
     }
 
-    // The empty list asks for the transactions of all producer ids.
+    // Transactional producers move with their producer ids. Find the ids that belong to different
+    // transactional ids in the two clusters. The empty list asks for all producer ids.
     let source_producers = find_by_producer_ids(source, Vec::new()).await?;
     let destination_producers = find_by_producer_ids(cluster, Vec::new()).await?;
     let mut colliding = Vec::new();
