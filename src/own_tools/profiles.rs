@@ -122,6 +122,8 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
         path: path.display().to_string(),
         properties: properties_from_options(parsed, brokers)?,
     };
+    // Check the properties before writing them. `true` says that the file will be private, so that
+    // it may have secrets.
     profile.check(true).map_err(|(_, why)| Failure::new(why))?;
 
     let text = encode_properties(&profile.properties);
@@ -213,6 +215,7 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
             *file = path.display().to_string();
         }
     }
+    // A schema registry over HTTPS gets the same trust store and key store, unless it has its own.
     properties.extend(stores_for_registry(&properties));
     Ok(properties)
 }
@@ -247,7 +250,7 @@ async fn test(name: &str) -> Result<(), Failure> {
         let mut cluster =
             tool::cluster(brokers, &profile.properties, "profiles")?.within(ANSWER_MAX);
         let metadata = cluster.metadata(None, false).await?;
-        // The bootstrap address can work while those that the brokers advertise do not.
+        // Connect to each broker: the bootstrap address can work while the advertised ones do not.
         for broker in &metadata.brokers {
             cluster.node(broker.node_id).await.map_err(|error| {
                 let why = format!("broker {} cannot be reached: {error}", broker.node_id);

@@ -73,6 +73,7 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
 
     let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
     let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
+    // UTF-16 without a byte order mark can pass for UTF-8, but then has NUL characters.
     let text = encoding::decode(&bytes)
         .filter(|text| !text.contains('\0'))
         .ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
@@ -87,6 +88,7 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     if values.is_empty() {
         return Err(wrong("it has no values: write one in each line"));
     }
+    // The values travel in one order, and may fill at most half of it.
     if encode(&values).len() > ORDER_BYTES_MAX / 2 {
         return Err(wrong(&format!(
             "its values may have at most {} bytes: divide them among several runs",
@@ -120,12 +122,14 @@ async fn order(
 ) -> Result<i32, Failure> {
     // `--alter` without `--set` changes nothing.
     let is_change = !matches!(&task, Task::Set(properties) if properties.is_empty());
-    // Each repetition carries the same id.
+    // Brokers keep an order only in memory, so it is repeated until it has an outcome. Each
+    // repetition carries the same id, which tells it from the same command at another time.
     let order = Order { id: Uuid::random().to_string(), executes: executes && is_change, task };
 
     let mut answered_at = Instant::now();
     while answered_at.elapsed() < SILENCE_MAX {
         let (_, table) = find_by_name(cluster, name).await?;
+        // A table that is switched off or deleted has no writer, so take the lowest broker id.
         let broker = match table.mode.as_str() {
             "off" | "deleted" => cluster.node_ids().await?.into_iter().min(),
             _ => table.broker,
@@ -246,7 +250,8 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
     if let Some((entry, _)) = find(cluster, |name, entry| entry.is_external && name == file).await?
     {
         say(&format!("{file} goes on from the last commit in its catalog.\n"));
-        // Forget which commit the writer has made last, so that it accepts the catalog's.
+        // `claimed` is the last commit that this cluster has tried in the external catalog. Clear
+        // it, so that the writer accepts whichever commit that catalog has now.
         let after = Entry { claimed: None, ..entry.clone() };
         return change(cluster, file, &entry, Some(&after), executes).await;
     }
@@ -256,7 +261,8 @@ async fn register(cluster: &mut Cluster, file: &str, executes: bool) -> Result<i
     let why = "this is neither a file of a table in the cluster's catalog, nor the name of a table in another";
     let (entry, table) = found.ok_or_else(|| Failure::new(why))?;
     let current_file = entry.metadata.as_deref().unwrap_or("none");
-    // An earlier file would take rows out of the table, as when this command is given again later.
+    // Refuse an earlier file than the current one, which would take rows out of the table. That
+    // can happen if the same command is given again later.
     if version_in(file) < version_in(current_file) {
         return Err(Failure::new(format!(
             "{} has a later metadata file already: {current_file}",

@@ -20,7 +20,8 @@ use vltava_tools::help::commands::topics::UNDO as TOOL;
 use vltava_tools::tool::IncludeList;
 use vltava_tools::{complain, say};
 
-/// Runs the command and returns the exit code.
+/// Runs the command and returns the exit code. Depending on the arguments, it purges a topic, lists
+/// the acts, or takes some back. `allow_only` refuses the options that do not belong to that use.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
         // The arguments name the acts to take back.
@@ -35,11 +36,12 @@ pub(crate) fn run(args: &[String]) -> i32 {
                 list(&Survey::take(cluster, None).await.map_err(failure)?, parsed.has("json"));
                 Ok(0)
             }
-            // Only a single act can be given other names.
+            // Only when a single act is undone can the user choose names for the restored topics.
             ([_], false, _) => {
                 allow_only(parsed, &["as", "namesake-as", "force", "execute"])?;
                 take_back(cluster, parsed).await
             }
+            // Several acts are named, or `--deleted-topics` selects them.
             (_, false, _) => {
                 allow_only(parsed, &["deleted-topics", "force", "execute"])?;
                 take_back(cluster, parsed).await
@@ -133,7 +135,7 @@ fn chosen(listed: &[Entry], parsed: &Parsed) -> Result<Vec<Entry>, Failure> {
 }
 
 /// Returns the acts that the command line names, each with its plan, or the reason why it has none.
-/// Plans again, until the cluster's deadline, while one of the reasons may pass.
+/// Plans again, until the cluster's deadline, while one of these reasons is temporary.
 async fn plan(
     cluster: &mut Cluster,
     parsed: &Parsed,
@@ -152,7 +154,8 @@ async fn plan(
             let plan = Plan::for_entry(cluster, &survey, &entry, &names).await;
             plans.push((entry, plan));
         }
-        // Brokers sync the logs of a deleted topic first, which takes a moment.
+        // A plan fails with a retriable error while the brokers are still syncing the kept logs of a
+        // deleted topic to disk. `again` sleeps, and returns `false` once the time is over.
         let is_retriable =
             plans.iter().any(|(_, plan)| plan.as_ref().is_err_and(ClientError::is_retriable));
         if !is_retriable || !pause.again().await {
@@ -218,6 +221,7 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
     for (entry, plan) in plans {
         match plan.execute(cluster).await {
             Ok(steps) => {
+                // The steps that have turned out to be needed besides those that were printed.
                 for step in steps {
                     say_line(&format!("  Since the plan: {step}"));
                 }

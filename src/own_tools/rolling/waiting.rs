@@ -135,6 +135,8 @@ impl Watcher<'_> {
         let mut checks_with_other_down = 0;
         loop {
             let since = began.elapsed();
+            // A healthy verdict is not enough, because a controller that is down counts as a
+            // follower for some seconds. `is_back` also requires a fetch since this wait began.
             let (other_down, why) = match health::examine(self.cluster).await {
                 Ok(seen) if seen.level() == Level::Healthy && is_back(&seen, id, since) => {
                     return Ok(());

@@ -144,6 +144,7 @@ impl Run<'_> {
     ) -> Result<Outcome, Failure> {
         let mut target = format!("/subjects/{}", escaped(subject));
         if let Some(number) = number {
+            // Turn "latest" into the number of that version.
             let number = match version(number)? {
                 LATEST => self.catalog.version(subject, LATEST).await?["version"].to_string(),
                 number => number.to_string(),
@@ -194,6 +195,7 @@ impl Run<'_> {
             self.unset(setting, &path).await?;
         }
 
+        // Read the value back. Without one of its own, a subject has that of the whole registry.
         let value =
             self.get(&format!("{path}?defaultToGlobal=true")).await?[setting.response_field].take();
         let text = format!("{}\n", plain(&value));

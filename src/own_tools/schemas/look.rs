@@ -89,12 +89,14 @@ impl Run<'_> {
         let mut rows = Vec::new();
         let with_deleted = true;
         for number in self.numbers(subject, with_deleted).await? {
-            // This plain request does not find a deleted version, whereas the catalog does.
+            // Each version is requested twice, to find out whether it is soft-deleted. This plain
+            // request finds only a live version, whereas `catalog.version` finds a deleted one too.
             let live = optional(
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
             )?;
             let mut described = self.catalog.version(subject, number).await?;
-            // For a deleted version, a registry may return a version of a subject in another context.
+            // Instead of "not found", a registry may answer the plain request with a version of a
+            // subject in another context. That too means that this version is deleted.
             let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
 

@@ -107,9 +107,11 @@ fn with_context(name: &str, refusal: Refusal) -> Refusal {
 
 impl Run<'_> {
     /// Reads all versions of all subjects, including the soft-deleted ones, and the names that are
-    /// aliases of subjects. The prefix `:*:` in the requests selects all contexts.
+    /// aliases of subjects. The prefix `:*:` in the requests, which is `%3A%2A%3A` in a URL, selects
+    /// the subjects of all contexts.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
-        // List all versions before the live ones, so that one registered in between is not taken for deleted.
+        // A version is soft-deleted if it is among all versions, but not among the live ones. List
+        // all versions first, so that one that is registered in between is not taken for deleted.
         let listed = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
         let live = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
         let aliases = live
@@ -176,6 +178,7 @@ impl Run<'_> {
             modes,
             versions
         });
+        // Escape the control characters that JSON allows, because printing would replace them.
         let text: String = format!("{export:#}\n").chars().map(escape_control).collect();
         let Some(file) = file.filter(|file| *file != "-") else {
             return Ok(Outcome::new(export, text));
@@ -208,6 +211,7 @@ impl Run<'_> {
         let (present, _) = self.versions().await?;
         let existing: BTreeMap<_, _> =
             present.into_iter().map(|version| (version.key(), version)).collect_map();
+        // Order the versions so that each comes after those that it refers to.
         let ordered = in_order(&export.versions);
         for exported in &ordered {
             if let Some(other) =
@@ -221,8 +225,8 @@ impl Run<'_> {
             }
         }
 
-        // Versions that are soft-deleted in the export are deleted after their import. That goes in
-        // reverse order, so that a version goes before those that it refers to.
+        // Versions that are soft-deleted in the export are deleted after their import. Delete them
+        // in reverse order, so that each is deleted before the versions that it refers to.
         let to_delete: Vec<_> = ordered
             .iter()
             .rev()
@@ -232,7 +236,8 @@ impl Run<'_> {
             })
             .copied()
             .collect();
-        // If the same id has a different text, let the registry decide whether it is the same schema.
+        // A version that the registry has with the same id but another text counts as missing too.
+        // The registry then decides whether it is the same schema.
         let mut missing = ordered;
         missing.retain(|exported| {
             existing.get(&exported.key()).is_none_or(|other| other.content != exported.content)
@@ -242,7 +247,8 @@ impl Run<'_> {
             self.configure("/config", &export.config).await?;
         }
 
-        // The subjects get their modes back even if the import fails.
+        // Importing puts each subject into the mode IMPORT. The subjects get their former modes
+        // back even if the import fails.
         let mut former_modes = BTreeMap::new();
         let added = self.add_versions(&missing, &to_delete, &mut former_modes).await;
         let restored = self.restore_modes(&export, former_modes, added.is_ok()).await;
@@ -351,7 +357,8 @@ impl Run<'_> {
 
         for (name, config) in &export.configs {
             let path = format!("/config/{}", escaped(name));
-            // Write only changed settings: a subject that an earlier import made read-only refuses even equal ones.
+            // Write only the settings that differ. A subject that an earlier import has made
+            // read-only would refuse even its present settings.
             if optional(self.get(&path).await)?.as_ref() != Some(config) {
                 self.configure(&path, config)
                     .await

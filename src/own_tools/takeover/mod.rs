@@ -53,6 +53,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let time_limit = rolling::time_limit(parsed)?;
     // Refuse wrong ids before the cluster is asked.
     command::ids(parsed, "nodes")?;
+    // An optional client with the settings for reaching the controllers directly.
     let controllers = parsed
         .value("controller-config")
         .map(|file| tool::cluster_of(parsed, Some(file)))
@@ -67,15 +68,18 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let layout = layout_of(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
     let mut watcher = Watcher { cluster, controllers, time_limit };
+    // Ask each node which program it runs.
     let survey = survey(&mut watcher, &seen, &left, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
     // `left` are the nodes to replace. Those in `plan.kept` run the target program already.
     left.retain(|member| !plan.kept.contains(&member.id));
+    // Check that the operator's commands can be filled in for each of these nodes.
     commands.check_for(&left)?;
 
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
-    // Treat unhealthy nodes as recovered, or stopping any other node would look harmful. Other nodes are stopped only
-    // after that recovery anyway.
+    // Assess the harm as if the unhealthy nodes had recovered, or stopping any other node would look
+    // harmful. The other nodes are stopped only after that recovery anyway. Nodes that are down are
+    // not assessed, since starting them can only help.
     let harm = Harm::assess(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
 
     if parsed.has("dry-run") {

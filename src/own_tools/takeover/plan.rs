@@ -74,10 +74,19 @@ impl Plan {
 impl Survey {
     /// Plans how to put `target` on the nodes. Fails if the program of a running node is unknown, or
     /// if a node is down and the operator has not said what to do about it.
+    ///
+    /// `software` has the program of each selected node, or `None` if the node does not answer.
+    /// Most nodes are replaced in their turn, when the cluster is healthy. The plan lists the others:
+    ///
+    /// * `kept` run the target already.
+    /// * `down` are started at once.
+    /// * `faulty` goes back to Kafka without waiting for a healthy cluster, which may never come:
+    ///   it is the cluster's only problem, or the operator forces it back.
     pub(super) fn plan(&self, target: Software) -> Result<Plan, String> {
         let is_back = target == Software::Kafka;
         // The operator can force one named node back to Kafka, however unhealthy the cluster is.
         let is_forced = self.is_named && self.accepts_harm && self.software.len() == 1;
+        // Only an active controller knows all nodes, so without one the plan is partial.
         let mut plan = Plan { is_partial: !self.has_quorum, ..Plan::default() };
         for (&id, &software) in &self.software {
             let is_unhealthy = self.unhealthy.contains(&id);
@@ -93,7 +102,8 @@ impl Survey {
                 None if is_unhealthy || !self.has_quorum => {
                     plan.down.insert(id);
                 }
-                // An unreachable node that was named is replaced in turn. Only the cluster can show when it is back.
+                // The node is healthy but cannot be reached from here. If the operator has named it,
+                // it is replaced in its turn, and only the cluster can show when it is back.
                 None if self.is_named => {}
                 None => return Err(out_of_reach(id)),
             }
@@ -105,7 +115,8 @@ impl Survey {
                 "no controller is active: start {target} on the controllers by hand"
             ));
         }
-        // A node may be down for a good reason. Only the operator knows whether an interrupted takeover has left it so.
+        // A node may be down for a good reason, or because a takeover was interrupted. Only the
+        // operator knows. So Vltava is started there only if it is named, and the only one down.
         match plan.down.first() {
             Some(id) if !is_back && (!self.is_named || plan.down.len() > 1) => Err(format!(
                 "node {id} is down, and nothing was stopped. Start it, or name it in --nodes to start Vltava there \

@@ -101,6 +101,7 @@ impl Takeover<'_> {
     /// sync again and that no partition has lost records.
     async fn replace(&mut self, member: &Member) -> Result<(), String> {
         let Member { id, host, .. } = member;
+        // Note the end offset of each partition, to check afterwards that none is lower.
         let timeout = ENDS_TIMEOUT.min(self.watcher.time_limit);
         let ends = Ends::read(self.watcher.cluster, timeout).await;
         if ends.unknown() > 0 {
@@ -117,7 +118,8 @@ impl Takeover<'_> {
         shell::run(&order::command(&self.commands.stop, member)?, end).await?;
         witness.await_gone(end).await?;
 
-        // Any failure from here on leaves the node without its old program, so it gets advice below.
+        // Any failure from here on leaves the node without its old program, so the error is given
+        // advice on how to get Kafka back.
         let started = async {
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
             self.watcher.await_listening(member, witness.is_connected(), end).await?;
@@ -126,6 +128,7 @@ impl Takeover<'_> {
             checked.map_err(|why| {
                 format!("node {id} is back, but {why}. Does it have the same log.dirs?")
             })?;
+            // Ask the node which program it runs. The result is `false` if it cannot be asked.
             self.confirm(member).await
         };
         let is_confirmed = started.await.map_err(|why| match target {

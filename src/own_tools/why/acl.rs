@@ -68,12 +68,13 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
             "{who} may {what}: the brokers have no authorizer, so everybody may"
         ));
     }
+    // With Open Policy Agent, its policy decides and not the ACLs, except for super users.
     if facts.authorizer == OPA_AUTHORIZER && !facts.super_users.contains(who) {
         return by_policy(facts, &what);
     }
 
-    // The authorizer reads the ACLs from a metadata image, so build one that counts as loaded, with
-    // made-up ids.
+    // The authorizer reads the ACLs from a metadata image, so build one that has them, with made-up
+    // ids. Setting its offset to 0 makes it count as loaded.
     let mut image = Image::default();
     image.provenance.offset = 0;
     for (number, acl) in (1_u128..).zip(&facts.acls) {
@@ -81,6 +82,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     }
     let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone)
         .with_groups(facts.has_groups);
+    // Groups here are groups of users. The membership is the groups and roles that the login has.
     let login = Principal::parse(who).in_groups(facts.groups.clone());
     let membership = authorizer.membership(&image, &login, &facts.host);
     let subject = Subject { principal: who, host: &facts.host, membership: membership.as_ref() };
@@ -120,6 +122,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
                 .seen(format!("{}{through}", in_words(acl)))
                 .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
         ),
+        // No ACL applies, so the request is denied by default.
         _ => denied.because(lacking(facts, membership.as_ref())),
     }
 }
@@ -145,8 +148,9 @@ fn by_policy(facts: &Facts, action: &str) -> Answer {
         .because(cause)
 }
 
-/// Lists some groups of users whose membership would reverse the answer `is_allowed`. Returns none if
-/// the question names the login's groups, or if the brokers apply no groups.
+/// Lists some groups of users whose membership would reverse the answer `is_allowed`, by deciding
+/// the action again for each group that an ACL names. Returns none if the question names the login's
+/// groups, if its principal is itself a group or a role, or if the brokers apply no groups.
 fn other_groups(
     facts: &Facts,
     authorizer: &Authorizer,

@@ -71,6 +71,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     let members = counted(facts.members, "member");
     let answer = Answer::new(format!("group {group} is {state} with {members}, {since}"));
 
+    // For each client, how often it has joined, and how long it stayed each time before it left.
     let by_client = joins_and_leaves(generations);
     if state == "Empty" {
         let mut cause = Cause::new("the group has no members").next("start its consumers");
@@ -203,7 +204,9 @@ fn cause_of_rebalances(moves: &BTreeMap<&Client, JoinsAndLeaves>) -> Cause {
 
     let poll = client.poll_ms;
     let session = client.session_ms;
-    // A client that misses its poll interval leaves at that time, even if it sends heartbeats.
+    // A client that misses its poll interval leaves at that time, even if it sends heartbeats. So
+    // a typical stay of one to one and a half intervals points to that. A stay of at least the
+    // session timeout fits a client that goes silent, and a shorter one a client that stops.
     let cause = if poll > 0 && median_stay >= poll && median_stay < poll * 3 / 2 {
         Cause::new(format!("{name} needs longer than max.poll.interval.ms for its records"))
             .seen(format!("its max.poll.interval.ms is {poll}"))

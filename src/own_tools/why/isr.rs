@@ -108,6 +108,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
     }
 
     let activity = if missing.is_new { "builds its new replica" } else { "catches up" };
+    // By how many records the lag has shrunk between the two readings, which are `over_ms` apart.
     match earlier_lag - lag {
         _ if lag == 0 => Cause::new(format!("broker {id} has just caught up"))
             .seen(evidence)

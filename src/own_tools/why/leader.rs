@@ -69,8 +69,13 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
     state.because(cause.seen(format!("replicas: {}", replicas(facts))))
 }
 
-/// Explains a partition without a leader. An unclean election is offered only where the replicas with
-/// all records may be lost for good.
+/// Explains a partition without a leader. There are three cases:
+///
+/// 1. No controller is active that could elect one.
+/// 2. No replica is complete, and the election waits to compare the logs of all replicas.
+/// 3. Some replicas are complete. Each gets a cause that says why it does not lead yet.
+///
+/// An unclean election is offered only where the replicas with all records may be lost for good.
 fn explain_leaderless(facts: &Facts) -> Answer {
     let place = &facts.place;
     let answer = Answer::new(format!("{place} has no leader since epoch {}", facts.epoch));
@@ -97,7 +102,8 @@ fn explain_leaderless(facts: &Facts) -> Answer {
         return answer.because(with_unclean_election(cause, facts));
     }
 
-    // A replica that only lacks room or a key still has its records, so nothing has to be given up.
+    // The committed records may be lost only if each complete replica is down or has lost its log.
+    // One that is offline merely for lack of disk space or of an encryption key still has them.
     let may_be_lost = complete.iter().all(|replica| {
         !replica.serves || (replica.is_offline && has_lost_logs(replica.id, &facts.problems))
     });
@@ -141,7 +147,8 @@ fn comparable_end(replica: &Replica, facts: &Facts) -> Option<LogEnd> {
 /// Adds an unclean election to the cause's next steps as a last resort, with the records that it would
 /// lose. Returns the cause unchanged if no incomplete replica could lead.
 fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
-    // A broker that makes no report, such as Kafka, is taken to have a log.
+    // The candidates are the running, incomplete replicas that have a log. A broker that does not
+    // report its log, such as one of Apache Kafka, is taken to have one.
     let candidates: Vec<_> = facts
         .replicas
         .iter()
@@ -154,7 +161,7 @@ fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
         .collect();
 
     // The election takes the longest log if all candidates report theirs, and else the first one.
-    // Searching backwards makes the first of equal candidates win.
+    // `max_by_key` returns the last of equal elements, so search backwards to get the first.
     let can_compare = candidates.iter().all(|replica| replica.holding.is_some());
     let best = candidates
         .iter()

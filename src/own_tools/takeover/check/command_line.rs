@@ -26,6 +26,8 @@ impl CommandLine {
     pub(crate) fn new(arguments: &[String], variables: &BTreeMap<String, String>) -> Self {
         let program =
             arguments.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
+        // Kafka shows by its main class. Without that, a program with the name of Kafka's start
+        // script is taken for Vltava too.
         let main = arguments.iter().position(|argument| argument == MAIN);
         let is_vltava = main.is_none()
             && (program.contains("vltava") || program.starts_with("kafka-server-start"));
@@ -66,7 +68,7 @@ impl CommandLine {
             }
         }
 
-        // This is the order in which the JVM applies them.
+        // Collect the JVM's options in the order in which it applies them, so that the last counts.
         let options_in = |name: &str| words(variables.get(name).map_or("", String::as_str));
         line.options = [
             options_in("JAVA_TOOL_OPTIONS"),

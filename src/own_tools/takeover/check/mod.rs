@@ -1,7 +1,7 @@
 //! `vltava takeover check`: says before a node is stopped what will not work in its place, what will be different, and
 //! how long it takes.
-//! In a takeover Vltava replaces Kafka on a node, with the same files, or with `--back` the reverse.
 //!
+//! In a takeover Vltava replaces Kafka on a node, with the same files, or with `--back` the reverse.
 //!
 //! `look` collects facts from files, the node's process and the cluster. `judge` turns them into findings, and is pure.
 //! `settings` does both for the configuration, because each invalid setting must be removed before the next one shows.
@@ -125,6 +125,7 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     if let Some(config) = &loaded.config {
         node = Node::read(config, way, parsed.has("all-records"), &mut findings);
     }
+    // The metadata log that was just read has dynamic settings, which complete the configuration.
     settings::add_dynamic(&mut loaded, node.image.as_ref(), way, &mut findings);
     if let Some(config) = &loaded.config {
         let machine = look::host::look(config, &loaded.files, &node.dirs, process.as_ref(), &user);
@@ -142,6 +143,7 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
         let config = loaded.config.as_ref();
         let image = node.image.as_ref();
         has_answered = look::cluster::visit(named, config, image, way, &mut node.facts).await;
+        // While the node runs, measure how fast its logs grow, which it must catch up with later.
         if is_locked && let Some(estimate) = &mut node.estimate {
             estimate.write_rate = look::disks::growth(&node.dirs, GROWTH_TIME).await;
         }

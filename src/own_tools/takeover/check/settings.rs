@@ -107,8 +107,15 @@ fn own_variables() -> Settings {
     variables.collect_map()
 }
 
-/// Loads the configuration, and reports each mistake in it. `process` is the running node, if it was
-/// found; its overrides and system properties are taken into account.
+/// Loads the configuration, and reports each mistake in it. `written` is the file under check, with
+/// the check's own overrides. `process` is the running node, if it was found; its overrides and
+/// system properties are taken into account. The steps:
+///
+/// 1. Compares the settings with those of the running node, and resolves references and paths.
+/// 2. Builds the configuration, without the settings that are wrong.
+/// 3. Loads the certificates, the logins and the remote storage, as the server would.
+///
+/// If there is no usable configuration, the result has none, and the rest is reported as unchecked.
 pub(crate) fn load(
     written: &Written,
     process: Option<&Process>,
@@ -117,6 +124,7 @@ pub(crate) fn load(
 ) -> Loaded {
     let mut sources = written.sources(own_variables());
     let file = written.path.display();
+    // Kafka and Vltava read characters beyond ASCII differently. These settings are affected.
     for (name, value) in keys::check_encoding(&written.bytes, &file, way, findings) {
         // Use Kafka's reading of the paths: that is where the running node has created the directories.
         if way == Way::In && DIRECTORIES.contains(&name.as_str()) {
@@ -125,6 +133,7 @@ pub(crate) fn load(
     }
 
     if let Some(process) = process {
+        // Report the running node's `--override` arguments that the check lacks, and add them.
         let missing =
             keys::check_overrides(&process.line.overrides, &written.settings, way, findings);
         sources.overrides.extend(missing);
@@ -185,6 +194,7 @@ pub(crate) fn load(
         let next = "correct it, or the broker does not start: see docs/run/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
     }
+    // The files that the node reads, whose permissions are checked later.
     loaded.files = files(written, config.originals());
     Loaded { config: Some(config), ..loaded }
 }
@@ -227,6 +237,7 @@ pub(crate) fn add_dynamic(
         }
     }
 
+    // Load the certificates and logins again if dynamic settings may affect TLS or SASL.
     if !changed.dynamic_protection().is_empty() {
         keys::check_protection(&protection::look(&changed), way, findings);
     }
@@ -247,6 +258,8 @@ fn resolve(
     let mut left_out: Vec<String> = Vec::new();
     // The loop ends, because each iteration resolves a variable or removes a setting.
     loop {
+        // The inner error is a broken reference. If that is in a setting that has been blanked out
+        // already, no further round would help.
         let BrokenReference { setting: name, provider, key, why } =
             match sources.settings_or_reference() {
                 Ok(Ok((mut settings, remarks))) => {
@@ -321,7 +334,8 @@ fn compare_environments(written: &Written, process: &Process, way: Way, findings
     let Some(variables) = &process.variables else { return };
     let Ok((with_variables, _)) = written.sources(variables.clone()).settings() else { return };
 
-    // A value with a reference differs from the file's in any case.
+    // The result has its references resolved, so a value that is a reference in the file differs in
+    // any case, and does not count as changed.
     let changed = with_variables.iter().filter(|(name, value)| {
         written
             .settings
@@ -390,6 +404,7 @@ fn make_paths_absolute(
 /// that Vltava needs, and that this check lacks, are added to `missing`.
 fn with_system_properties(config: Config, process: &Process, missing: &mut Settings) -> Config {
     let mut settings = config.originals().clone();
+    // The security protocols that the node uses, on its listeners and towards the controllers.
     let protocols: Vec<_> = config
         .listeners()
         .iter()
@@ -402,14 +417,18 @@ fn with_system_properties(config: Config, process: &Process, missing: &mut Setti
     for (name, value) in process.line.switches() {
         // A stand-in is a setting that has the same effect as the system property.
         let stand_in = STAND_INS.iter().find(|(switch, _)| *switch == name).map(|(_, key)| *key);
+        // The check has the property already if its own environment sets it, or has its stand-in.
         let is_given =
             java_switch(name).is_some() || stand_in.is_some_and(|key| settings.contains_key(key));
-        // All these properties are for logins or for TLS.
+        // All properties that Vltava reads are for logins or for TLS. Skip those that this node has
+        // no use for.
         let is_used = has_logins || (has_tls && name.starts_with("javax.net.ssl."));
         if switch_effect(name) != SwitchEffect::Read || is_given || !is_used {
             continue;
         }
 
+        // A relative path is relative to the running node's directory. A value with `:` or `=` is
+        // not taken for a plain path.
         let is_path = name == JAAS_FILE || name.ends_with(".conf") || name.ends_with(".trustStore");
         let value = match &process.directory {
             Some(directory) if is_path && !value.contains([':', '=']) => {

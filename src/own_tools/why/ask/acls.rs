@@ -54,7 +54,8 @@ pub(in crate::why) async fn acl(
         .map(str::to_owned)
         .collect();
 
-    // Recall the changes of ACLs for this resource or principal.
+    // Read the recent changes of ACLs for this resource or principal from the cluster's history of
+    // events. They are appended to the answer.
     let events = recall(cluster, vec![Question::default()], |event: &Event| {
         let is_of_resource = event.group == name || event.topics.contains_key(&name);
         let mut words = event.text.split([' ', ',']);
@@ -74,7 +75,7 @@ pub(in crate::why) async fn acl(
         allows_everyone: value(ALLOW_EVERYONE) == "true",
         has_groups: value(HAS_GROUPS).trim().eq_ignore_ascii_case("true"),
         groups,
-        // A broker lists a setting that it keeps secret without a value.
+        // The settings that the broker keeps secret, which it lists without a value.
         hides: [SUPER_USERS, ALLOW_EVERYONE]
             .into_iter()
             .filter(|key| configured.get(*key).is_some_and(Option::is_none))

@@ -130,6 +130,8 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
                 Some(GroupValue::ConsumerGroupMemberMetadata(value)) => {
                     let client = Client {
                         name: owner(&value.client_id, &value.client_host),
+                        // In this protocol the session timeout is not the client's, and is not in
+                        // the record. 0 stands for unknown.
                         session_ms: 0,
                         poll_ms: i64::from(value.rebalance_timeout_ms),
                     };
@@ -144,8 +146,11 @@ fn event(group: &str, key: Bytes, value: Option<Bytes>) -> Option<Event> {
 }
 
 /// Reconstructs the members of each generation from the `events`, the oldest first. `present` are the
-/// group's members now. Before the first event, a group of the consumer protocol is taken to have had
-/// these, without those that join later, and with those that leave.
+/// group's members now.
+///
+/// The classic protocol records all members with each generation. The consumer protocol records only
+/// who joins and who leaves, so its members before the first event must be inferred: they are the
+/// present ones, without those that join later, and with those that leave.
 fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) -> Vec<Generation> {
     // Go back through the events to find the members at the start, and then forward again.
     let mut members = present;
@@ -155,6 +160,7 @@ fn generations(events: Vec<(Millis, Event)>, present: BTreeMap<String, Client>) 
                 members.remove(id);
             }
             Event::Left(id) => {
+                // A tombstone has only the member's id, so its client is unknown.
                 let client = Client { name: format!("member {id}"), ..Client::default() };
                 members.insert(id.clone(), client);
             }

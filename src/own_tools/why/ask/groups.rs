@@ -34,6 +34,7 @@ pub(in crate::why) async fn group(
     let now = Clock::System.now();
     // The answer does without the generations if `__consumer_offsets` cannot be read.
     let generations = generations::read(cluster, &described, now - WINDOW_MS).await.ok();
+    // Read from the cluster's history when nodes have come or gone, which also causes rebalances.
     let node_events =
         recall(cluster, vec![Question::default()], |event| event.kind == Kind::Node).await;
     let answer = group::explain(&group::Facts {
@@ -47,6 +48,7 @@ pub(in crate::why) async fn group(
         now,
     });
 
+    // Append the group's own recent events to the answer.
     let question = Question { group: Some(name.to_owned()), ..Question::default() };
     Ok(answer.after(&recall(cluster, vec![question], |_| true).await))
 }

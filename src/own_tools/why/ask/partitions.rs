@@ -60,6 +60,8 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
         partitions.extend([named.ok_or_else(|| missing(&seen, subject))?]);
     }
     let partition_count = partitions.len();
+    // The recent events of these partitions, and the problems that nodes report. Both are added to
+    // the answer at the end.
     let events = history(cluster, &partitions).await;
     let problems = read_problems(cluster, &partitions).await?;
 
@@ -91,6 +93,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
             let throttle = throttle(cluster, place, id).await;
             let lags = lag(&before, place, partition, id).zip(lag(&after, place, partition, id));
             // The age of the first record that the replica lacks shows since when it is behind.
+            // It is looked up only for the first few partitions.
             let since_ms = match end {
                 Some(end) if under_replicated.len() < DATED_MAX => age(cluster, place, end).await,
                 _ => None,
@@ -266,7 +269,7 @@ pub(in crate::why) async fn leader(
         .as_ref()
         .and_then(|partition| partition.eligible_leader_replicas.as_deref())
         .unwrap_or_default();
-    // The logs of the replicas matter only for an election.
+    // Ask the running replicas about their logs only if there is no leader, and one must be elected.
     let asked: BTreeSet<_> = partition
         .replicas
         .iter()
@@ -298,6 +301,7 @@ pub(in crate::why) async fn leader(
         problems: problems.clone(),
         place,
     });
+    // Add the recent events, and the problems that nodes report as further causes.
     Ok(problems.iter().filter_map(problem::cause).fold(answer.after(&events), Answer::because))
 }
 

@@ -32,7 +32,8 @@ pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
         );
     }
 
-    // Vltava resolves these references by itself, whereas Kafka needs a config provider for each.
+    // Vltava resolves references such as `${file:PATH:KEY}` by itself, whereas Kafka needs a config
+    // provider for each.
     let has_providers =
         settings.get("config.providers").is_some_and(|list| !list.trim().is_empty());
     let names: Vec<_> =
@@ -102,7 +103,8 @@ fn check_vltava_settings(settings: &Settings, owner: &str, findings: &mut Findin
                 "Kafka ignores it, and would accept topics and changes that break this rule",
                 "give Kafka's controllers a policy plug-in, or do without one, and remove the rule",
             ),
-            // `OWN` lists the settings that only Vltava has.
+            // `OWN` lists the settings that only Vltava has. Any other setting needs no finding, so
+            // the arms below see only these.
             _ if keys::find(OWN, key).is_none() => continue,
             "log.encryption.key" if master_key(value).is_some() => (
                 Level::Obstacle,
@@ -188,8 +190,8 @@ pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
     let mut foreign: Vec<_> = dir.foreign.iter().filter(|name| *name != KAFKAS_FOLDER).collect();
     let has_journal = foreign.iter().any(|name| **name == vltava_log::journal::FOLDER);
     foreign.retain(|name| **name != vltava_log::journal::FOLDER);
-    // The journal is Vltava's write-ahead log. A running node, which has locked the directory, empties
-    // it when it stops.
+    // The journal is Vltava's write-ahead log, which a node empties when it stops cleanly. So it is
+    // an obstacle only if no node runs, which shows in that the directory is not locked.
     if has_journal && !dir.is_locked {
         let cause = "the journal may have acknowledged records that the segments lack";
         findings.obstacle(
@@ -211,15 +213,17 @@ pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
 /// Reports the features in use that Kafka lacks, and the settings of other brokers that only Vltava
 /// has. The settings in `reported` have their findings already.
 pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut Findings) {
+    // Vltava can apply ACLs to groups of users and to roles. Such ACLs matter only if a node does.
     let knows_groups = has_groups(reported) || facts.files.values().any(has_groups);
-    // ACLs for groups of users and for roles matter only where a node applies them.
+    // Split them into denials, which Kafka would not enforce, and grants, which members would lose.
     let group_acls: &[_] = if knows_groups { &facts.group_acls } else { &[] };
     let (denials, grants): (Vec<_>, Vec<_>) =
         group_acls.iter().partition(|acl| acl.is_group_denial());
     let [denied, allowed] = [denials, grants]
         .map(|acls| BTreeSet::from_iter(acls.into_iter().map(|acl| acl.principal.clone())));
 
-    // Each ability is a feature that Kafka lacks. Find the topics, consumer groups or ACLs that use it.
+    // Each ability is a feature that Kafka lacks. Find the topics, consumer groups or ACLs that use
+    // it. `needs` tests whether the settings of a topic or group call for the ability.
     for ability in support::ALL {
         let (kind, affected) = match ability.usage {
             Usage::Topic(needs) => ("topic", names_with(&facts.topics, needs)),
@@ -246,6 +250,7 @@ pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut F
         );
     }
 
+    // Finally the settings in each broker's file, and the dynamic ones. `None` means all brokers.
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
         let mut unreported = settings.clone();

@@ -27,8 +27,8 @@ pub(super) fn brokers(id: Option<NodeId>) -> String {
     id.map_or("all brokers".to_owned(), |id| format!("broker {id}"))
 }
 
-/// Checks everything that does not depend on one node. The settings in `reported` have their findings
-/// already.
+/// Checks everything that does not depend on one node. `reported` are the settings of the node
+/// under check, which have their findings already and are not reported again for other brokers.
 pub(crate) fn judge(facts: &Facts, way: Way, reported: &Settings, findings: &mut Findings) {
     match way {
         Way::In => {
@@ -60,6 +60,7 @@ pub(crate) fn judge(facts: &Facts, way: Way, reported: &Settings, findings: &mut
             "repair or replace the disk first",
         );
     }
+    // The replicas that brokers are moving between their own log directories.
     for (id, replicas) in &facts.moves {
         disks::check_moves(*id, replicas, findings);
     }
@@ -129,6 +130,7 @@ fn check_topic_settings(facts: &Facts, findings: &mut Findings) {
     let mut invalid: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (topic, settings) in &facts.topics {
         for (name, value) in settings {
+            // Validate each setting on its own, so that one error does not hide the next.
             let alone = Settings::from([(name.clone(), value.clone())]);
             let Err(why) = validate_topic_values(&alone) else { continue };
             if keys::find(TOPIC, name).is_some() {
@@ -203,8 +205,8 @@ fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Find
         }
     }
     for ((name, PlugIn { class, protects, next }), ids) in in_files {
-        // The operator may give Vltava a file without the plug-in. That is an obstacle only if clients would gain or
-        // lose rights.
+        // The operator may give Vltava a file without the plug-in. That is an obstacle only if the
+        // plug-in `protects`, which means that clients would gain or lose rights without it.
         let level = if protects { Level::Obstacle } else { Level::Difference };
         findings.add(
             level,
@@ -230,6 +232,7 @@ pub(crate) fn judge_node(
         check_remote_storage(config, findings);
     }
 
+    // The `meta.properties` of the node's directories must name the cluster that was asked.
     let formatted: Vec<_> = dirs.iter().filter_map(|dir| dir.properties.as_ref()).collect();
     if let Some(of_brokers) = &facts.cluster_id
         && let Some(of_dirs) =
@@ -248,7 +251,8 @@ pub(crate) fn judge_node(
         );
     }
 
-    // A directory that could not be read may be the missing one, so judge only if all were.
+    // Each directory id with which the broker is registered must be among its directories. One that
+    // could not be read may have the missing id, so judge this only if all could be read.
     let registered = if formatted.len() == dirs.len() { facts.directories.get(&id) } else { None };
     let missing = list(registered.into_iter().flatten().filter(|directory_id| {
         formatted.iter().all(|dir| dir.directory_id != Some(**directory_id))
@@ -265,6 +269,7 @@ pub(crate) fn judge_node(
         );
     }
 
+    // The nodes that have refused this node's own certificate or login.
     for (node, why) in &facts.refusals {
         findings.obstacle(
             "connection",
@@ -273,6 +278,7 @@ pub(crate) fn judge_node(
             "correct the node's certificate, trust store or login",
         );
     }
+    // The settings that are not set, and whose default in the running Kafka differs from Vltava's.
     if let Some(defaults) = facts.defaults.get(&id)
         && way == Way::In
     {
@@ -307,9 +313,11 @@ fn check_defaults(running: &Settings, config: &Config, findings: &mut Findings) 
 }
 
 /// Reports a missing active controller, nodes that are away, and partitions that lack replicas.
-/// `has_rights` is false if the cluster has refused other requests, which may then be the only cause.
+/// `has_rights` is false if other requests have failed too. The user may then merely lack the
+/// permission to ask the controller, so its absence counts as unchecked, and not as an obstacle.
 fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
+    // The layout has no voters if no active controller has described the quorum.
     if layout.voters.is_empty() {
         let level = if has_rights { Level::Obstacle } else { Level::Unchecked };
         findings.add(
@@ -353,7 +361,8 @@ fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
     }
 }
 
-/// Reports what does not work while the node is away. That is no obstacle where the cluster is too small to avoid it.
+/// Reports what does not work while node `id` is away. That is an obstacle, unless the cluster is
+/// too small to avoid it: with fewer than three voters, or with a single broker.
 fn check_stop(layout: &Layout, id: NodeId, findings: &mut Findings) {
     let mut offline = Vec::new();
     let mut unwritable = Vec::new();

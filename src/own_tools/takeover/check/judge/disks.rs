@@ -24,8 +24,8 @@ use vltava_protocol::types::{NodeId, TopicPartition};
 const FREE_BYTES_LOW: u64 = 1 << 30;
 const AS_OWNER: &str = "run the check as root, or as the node's user";
 
-/// Checks each of the node's directories, how they fit together, and the metadata log, of which
-/// `stored` is the replay.
+/// Checks each of the node's directories, how they fit together, and the metadata log. `stored` is
+/// the result of replaying that log.
 pub(crate) fn judge(
     config: &Config,
     dirs: &[Dir],
@@ -115,7 +115,7 @@ fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     }
 
     let Some(properties) = &dir.properties else {
-        // Otherwise there is a finding above that explains it.
+        // The directory is not formatted, unless it could not be read, which is reported above.
         if !dir.is_closed && dir.errors.is_empty() {
             let cause = if dir.volume.is_some() {
                 "it has no meta.properties"
@@ -153,7 +153,8 @@ fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     }
 }
 
-/// Reports a disk that is read-only or nearly full.
+/// Reports a disk that is read-only or nearly full. Less free space than four times Vltava's
+/// reserve file is an obstacle, and otherwise little free space is a difference.
 fn check_free_space(dir: &Dir, volume: Volume, findings: &mut Findings) {
     let place = dir.path.display();
     let free = volume.free_bytes;

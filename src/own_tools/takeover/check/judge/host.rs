@@ -47,7 +47,8 @@ pub(crate) fn judge(
     }
 }
 
-/// Reports the ports that the new node could not open.
+/// Reports the ports that the new node could not open: one that another of its settings has too, one
+/// that needs a privilege, and one that the check has failed to open.
 fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
     // `is_own` marks the ports that only Vltava opens. They do not matter when going back to Kafka.
     let ports: Vec<_> =

@@ -114,8 +114,9 @@ fn is_foreign(key: &str, class: &str) -> bool {
         && class != vltava_network::sasl::LDAP_HANDLER
 }
 
-/// Builds the configuration. Each wrong setting is reported and removed from `settings`, so that the
-/// next one can show. Returns `None` if an essential setting is wrong.
+/// Builds the node's configuration. The parser stops at the first error, so each wrong setting is
+/// reported and removed from `settings`, which lets the next one show. Returns `None` if an
+/// essential setting is wrong, or if the node runs with ZooKeeper.
 pub(crate) fn build_config(
     settings: &mut Settings,
     file: &dyn Display,
@@ -138,6 +139,7 @@ pub(crate) fn build_config(
             Ok(config) => return Some(config),
             Err(error) => error.to_string(),
         };
+        // Look for a setting whose removal fixes this error. Without one, give up.
         let Some(culprit_name) = culprit(settings, &why) else {
             findings.obstacle(
                 "setting",
@@ -323,6 +325,7 @@ pub(crate) fn check_encoding(
     }
 
     let as_vltava = parse_or_empty(bytes);
+    // Read the file as Kafka does, with each byte as one character.
     let latin1: String = bytes.iter().copied().map(char::from).collect();
     let mut as_kafka = parse_or_empty(latin1.as_bytes());
 

@@ -69,7 +69,8 @@ pub(crate) fn judge(
 /// and log4j.
 fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     let place = format!("process {}", process.pid);
-    // A switch is a system property, `-DNAME=VALUE`. These are the ones that Vltava would need too.
+    // A switch is a system property, `-DNAME=VALUE`. First those of the running Kafka that Vltava
+    // needs too, but that the environment of this check lacks. Passwords are never printed.
     for (name, value) in &loaded.missing_switches {
         let value = if name.ends_with("Password") { "…" } else { value };
         let by_file = if name == JAAS_FILE {
@@ -87,7 +88,8 @@ fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
         );
     }
 
-    // Then those that Vltava ignores.
+    // Then the switches that Vltava ignores. Those by which Kafka finds or reaches other hosts are
+    // obstacles, and the rest are differences.
     let switches = process.line.switches();
     let ignored = switches.keys().filter(|name| switch_effect(name) == SwitchEffect::Ignored);
     let (routing, others): (Vec<&&str>, Vec<&&str>) =

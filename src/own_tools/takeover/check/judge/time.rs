@@ -61,6 +61,7 @@ impl Estimate {
         let replicas: Vec<_> = dirs.iter().flat_map(|dir| &dir.replicas).collect();
         let partitions = replicas.len();
         let unsynced_bytes = replicas.iter().copied().map(unsynced_bytes).sum::<u64>();
+        // The measured time for a start in microseconds: a fixed part, and one for each partition.
         let (base_us, each_us) = if way == Way::In { VLTAVA_START_US } else { KAFKA_START_US };
         // Recovery is taken to be as fast as this check's own reading of records.
         let recovery =
@@ -78,10 +79,12 @@ impl Estimate {
             start_ms: (base_us + each_us * partitions as u64) / 1000 + metadata.as_millis() as u64,
             unsynced_bytes,
             recovery_ms: if records.bytes == 0 { 0 } else { (recovery * 1000.0) as u64 },
-            // A directory that is not locked belongs to a node that has stopped.
+            // The node has stopped uncleanly if a directory with replicas is not locked, as it is
+            // while the node runs, and lacks the marker file of a clean stop.
             needs_recovery: dirs
                 .iter()
                 .any(|dir| !dir.is_locked && !dir.is_clean && !dir.replicas.is_empty()),
+            // If a broker is killed, the controller keeps its session for this long.
             session_ms: if config.is_broker() {
                 session_ms.map_or(0, i64::unsigned_abs)
             } else {
@@ -111,6 +114,7 @@ impl Estimate {
             rounded_up(self.recovery_ms),
             size(self.unsynced_bytes)
         );
+        // Recovery is either certain, or needed only if the running broker is killed.
         if self.needs_recovery {
             lines.push(format!("the last stop was not clean: that includes {recovery}"));
         } else if self.session_ms > 0 {

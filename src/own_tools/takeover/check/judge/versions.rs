@@ -124,9 +124,12 @@ fn check_apis(facts: &Facts, findings: &mut Findings) {
                     "bring it to a release from Kafka 3.9 to 4.4",
                 );
             }
+            // A broker forwards such a request to the controller in the version that the client
+            // has chosen. So Vltava may forward a version that this node does not know.
             if api.is_forwardable() && max < *supported.end() {
                 forwarded.insert(api.name());
             }
+            // This node still serves versions of Fetch that Vltava refuses, so old clients may exist.
             has_old_clients |= api == ApiKey::Fetch && min < *supported.start();
         }
     }

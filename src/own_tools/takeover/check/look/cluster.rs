@@ -124,7 +124,8 @@ impl Facts {
             if vltava_metadata::switches::is_fenced(image, &topic.name) {
                 facts.fenced.insert(topic.name.to_string());
             }
-            // A topic that was encrypted earlier may still have encrypted segments.
+            // A topic that was encrypted earlier may still have encrypted segments. So treat it as
+            // if it still had its key, which makes the rule for encrypted topics report it.
             if let Some(key) = former_master_key(image, &topic.name) {
                 let settings = facts.topics.entry(topic.name.to_string()).or_default();
                 settings.entry(ENCRYPTION_KEY.to_owned()).or_insert_with(|| key.to_owned());
@@ -203,7 +204,9 @@ pub(crate) async fn visit(
 
     let asked = ask(&mut cluster, facts).await;
     let has_answered = asked.is_ok();
+    // `note` lists a part of the cluster as unknown if asking for it has failed.
     facts.note("the cluster", asked);
+    // Only Vltava has mirrored and fenced topics, so they matter only when going back to Kafka.
     if has_answered && way != Way::In {
         ask_mirrors(&mut cluster, facts).await;
     }
@@ -252,8 +255,9 @@ fn settings(security: &Security) -> vltava_client::Settings {
     }
 }
 
-/// The addresses at which this node reaches brokers. A controller has no settings for that, so it needs a PLAINTEXT
-/// listener.
+/// The addresses at which this node reaches brokers, taken from their registrations in the metadata
+/// `image`. A broker uses their inter-broker listener. A node that is only a controller has no
+/// security settings for reaching brokers, so it can use only a PLAINTEXT listener.
 fn broker_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
     const PLAINTEXT: i16 = 0;
     let name = config.inter_broker_listener_name();
@@ -308,8 +312,9 @@ fn controller_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
     addresses.into_iter().collect()
 }
 
-/// Connects to nodes of one `kind` with this node's own certificate and login, and notes those that
-/// refuse them. A single unreachable node is left to the health check.
+/// Connects to some nodes of one `kind`, "broker" or "controller", with this node's own certificate
+/// and login, and notes those that refuse them. A single unreachable node is left to the health
+/// check. Only if none is reached are these connections noted as unchecked.
 async fn try_connections(kind: &str, addresses: &[String], security: &Security, facts: &mut Facts) {
     let mut is_reached = false;
     let mut last_error = Ok(());
@@ -359,6 +364,7 @@ async fn ask_versions(
     facts
         .apis
         .insert(name, connection.versions().map(|(api, min, max)| (api, (min, max))).collect_map());
+    // A node sets this flag when it is configured for a migration from ZooKeeper.
     facts.is_migrating |= answer.zk_migration_ready;
     facts.features.extend(
         answer

@@ -63,6 +63,7 @@ pub(crate) fn look(
         return machine;
     }
 
+    // A barrier is a directory on the way to a file that the user may not enter.
     let paths = files.iter().chain(dirs.iter().map(|dir| &dir.path));
     machine.barriers = paths.filter_map(|path| user.barrier(path)).collect();
     for path in files {
@@ -101,6 +102,8 @@ fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
 
 /// Lists the ports of the node, and tries to open those that the running node does not hold. If its
 /// process cannot be inspected, `is_running` serves to guess which those are.
+///
+/// A port `is_own` if only Vltava opens it, which is so for its HTTP listeners.
 fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Port> {
     let held = process.and_then(|process| process.ports.as_ref());
     let exporter = process.and_then(|process| process.line.exporter_port());
@@ -113,11 +116,14 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
 
     let mut ports = Vec::new();
     for (key, (host, number), is_own) in listeners.chain(http_listeners) {
+        // Port 0 lets the system choose a free one.
         if number == 0 {
             continue;
         }
         let is_held = match held {
             Some(held) => held.contains(&number),
+            // The guess: a running node holds Kafka's listeners. It holds an HTTP port only if it
+            // is Vltava, or if Kafka's JMX exporter uses that same port.
             None => is_running && (!is_own || is_vltava || exporter == Some(number)),
         };
         let host = if host.is_empty() { "0.0.0.0" } else { host };

@@ -45,6 +45,7 @@ pub fn stored_image(dir: &Path) -> Result<Image, Error> {
 fn replay(dir: &Path) -> Result<Stored, Error> {
     let began = Instant::now();
     let mut loader = Loader::default();
+    // The state of a migration from ZooKeeper, as the last record about it has it.
     let mut migration = 0;
     let mut apply = |record: MetadataRecord| {
         if let MetadataRecord::ZkMigrationState(state) = &record {
@@ -66,6 +67,7 @@ fn replay(dir: &Path) -> Result<Stored, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.map_err(Error::io(dir.display()))?,
     };
+    // Begin with the segment that has the offset `from`.
     let first = log_segments.iter().rposition(|(base, _)| *base <= from).unwrap_or(0);
     for (index, (base, _)) in log_segments.iter().enumerate().skip(first) {
         let path = dir.join(names::file(*base, names::LOG));

@@ -112,6 +112,7 @@ fn read(pid: u32) -> Option<Process> {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
     });
 
+    // The process listens on those ports of the TCP tables whose sockets it has open.
     let sockets = sockets(pid);
     let tcp_tables = text("net/tcp") + &text("net/tcp6");
     let files_max = hard_limit_of_files(&text("limits"));

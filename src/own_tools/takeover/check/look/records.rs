@@ -88,7 +88,8 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
     let file = Disk::open_to_read(&segment.path)?;
     // Compaction may have replaced the file since it was listed.
     let end = file.len()?;
-    // The two scanners differ in how much they read at a time.
+    // The two scanners differ in how much they read at a time. A small share gets the one that
+    // reads less.
     let mut scanner = if share >= LARGE_BYTES {
         Scanner::batches(&*file, 0, end, segment.base)
     } else {
@@ -108,7 +109,8 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
         };
         records.bytes += entry.end() - position;
         if let Err(bad) = scanner.batch(&entry).and_then(|batch| Ok(batch.check_crc()?)) {
-            // The last batch of the active segment may be half written.
+            // The node may still be writing the last batch of the active segment. So a bad batch
+            // there is no damage, unless another batch follows it.
             if segment.is_last && !matches!(scanner.next_header(), Ok(Some(_))) {
                 return Ok(());
             }
@@ -118,7 +120,7 @@ fn scan(segment: &Segment<'_>, share: u64, records: &mut Records) -> io::Result<
 
     match bad {
         ScanError::Io(error) => return Err(error),
-        // The scanner takes a record of format 0 or 1 for damage.
+        // The scanner reports a record of format 0 or 1 as damage, so check for that first.
         _ if old_format::is_record(&*file, position, end)? => {
             records.old.push((segment.at.clone(), segment.path.clone()))
         }
