@@ -134,6 +134,7 @@ impl Program {
             parser.parsed.command = help.program.name;
             parser.program = help.program;
             parser.parent = if convention::is_kafkas() { None } else { Some(self) };
+            // `last` is the latest option, which the error about a stray word mentions.
             parser.last = None;
             parser.run().map_err(|why| help.stop(why))?;
             self.apply_profile(help.program, &mut parser.parsed)?;
@@ -318,6 +319,8 @@ impl Parser<'_> {
 
     /// Records that `option` was given. `value` is what was attached to it, as in `--name=value`;
     /// without that, an option that takes values gets them from the following arguments.
+    ///
+    /// An error is `Some` message, because `None` is how this parser reports `--help`.
     fn add_option(&mut self, option: &Opt, value: Option<&str>) -> ParseResult<()> {
         // The options of one group exclude each other.
         let programs = [self.program].into_iter().chain(self.parent);
@@ -333,6 +336,7 @@ impl Parser<'_> {
             return Err(Some(format!("argument {this}: not allowed with argument {other}")));
         }
 
+        // Remember the option for the error about a stray word after it.
         self.last = Some(option.name());
         let values = self.parsed.options.entry(option.name()).or_default();
 

@@ -81,8 +81,9 @@ impl Usage {
         let mut args = args.iter();
         let mut strays = Vec::new();
         while let Some(arg) = args.next() {
+            // A stray is kept with the option before it, for the message about it.
             let previous_option = given.options.last().map(|(name, _)| *name);
-            // `--` ends the options.
+            // `--` ends the options. Kafka's scripts ignore the rest, and otherwise it is strays.
             if arg == "--" {
                 if !convention::is_kafkas() {
                     for word in args {
@@ -106,6 +107,7 @@ impl Usage {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (option, None),
             };
+            // The name is that of a long option, a declared letter, or a letter that is guessed.
             let letter = format!("-{name}");
             let option = self
                 .program
@@ -127,7 +129,8 @@ impl Usage {
                         .ok_or_else(|| Stop::Usage(format!("--{name} needs a value.")))?,
                 ),
                 Takes::Perhaps => {
-                    // A negative number is a value.
+                    // The value is optional: the next argument is taken unless it looks like an
+                    // option. A negative number is a value.
                     let is_next_a_value = args
                         .as_slice()
                         .first()
@@ -187,7 +190,8 @@ impl Usage {
                     "{stray}. If it is the cluster, put -b or --profile before it."
                 ));
             }
-            // With an action as a word, the line is not one that Kafka accepts, so it can be strict.
+            // Kafka's tools accept no action as a plain word. So no script for them has such a line,
+            // and its strays can be refused instead of ignored.
             if action.is_some() {
                 return Err(format!("{stray}."));
             }

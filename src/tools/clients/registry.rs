@@ -144,6 +144,7 @@ impl Registry {
         let mut outcome = Err(Refusal::invalid("the registry has no address"));
         for (endpoint, authorization) in &self.servers {
             let mut headers = vec![("Accept", MEDIA_TYPE), ("Content-Type", MEDIA_TYPE)];
+            // Tell the registry that this client tolerates fields that it does not know.
             headers.push(("Confluent-Accept-Unknown-Properties", "true"));
             if let Some(value) = authorization {
                 headers.push(("Authorization", value.as_str()));

@@ -38,10 +38,13 @@ pub fn complete(
         return Ok(format_properties);
     }
 
+    // If a profile is in use, its registry is taken. Otherwise, and only if the format needs one, it
+    // is that of the client properties, or else one on this machine.
     let chosen = match &given.registry {
         Some(profile) => {
             let is_used = needs_schemas || given.has("json") || given.has("field");
-            // If the command line has replaced the profile's brokers, its registry may no longer fit.
+            // If the command line has replaced the profile's brokers, its registry may no longer
+            // fit. Then fail if the two report different cluster ids.
             if given.is_readdressed && is_used && registry::is_named(profile) {
                 tool::run(check_profile(profile, client))?;
             }
@@ -86,12 +89,13 @@ pub async fn on_this_machine(
     let default_is_dev = dev_urls.any(|url| url.rsplit(':').next() == default_port);
 
     // One registry can serve several clusters, and a script for Confluent's tools may rely on that.
+    // So such a script gets the default address unchecked, unless `vltava dev` has that port.
     if convention::is_kafkas() && !default_is_dev {
         return Ok(Vec::new());
     }
 
-    // Each id is that of a Kafka cluster. Without one from the default registry, and without another
-    // registry to choose, there is nothing to compare.
+    // Both a registry and brokers report the id of their Kafka cluster. If the default registry
+    // reports none, and there is no other registry to choose, there is nothing to compare.
     let default_id = id_of_registry(login).await;
     if default_id.is_none() && devs.is_empty() {
         return Ok(Vec::new());
@@ -103,6 +107,7 @@ pub async fn on_this_machine(
         return Ok(Vec::new());
     }
 
+    // Look for a running `vltava dev` whose registry belongs to these brokers.
     for profile in devs.iter().filter_map(|dev| Profile::read(&dev.profile).ok()) {
         if brokers_id.is_some()
             && id_of_registry(&profile.registry_properties()).await == brokers_id
@@ -111,7 +116,8 @@ pub async fn on_this_machine(
         }
     }
 
-    // No registry of `vltava dev` fits.
+    // No registry of `vltava dev` fits. Refuse the default registry if it has reported another
+    // cluster's id, or if it is that of a `vltava dev`, which has just been ruled out.
     if are_both_known || default_is_dev {
         Err(foreign_registry(&format!("at {DEFAULT_URL}")))
     } else {

@@ -101,6 +101,7 @@ pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> 
     std::fs::rename(&path, path.with_extension("properties")).ok()?;
     // Keep the file open, and so locked, for the life of the process.
     std::mem::forget(file);
+    // The tools of release 0.3.0 look for one single file, so offer the profile there too.
     offer_to_earlier_tools(&folder.with_extension("properties"), &text);
     Some(())
 }

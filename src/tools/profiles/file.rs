@@ -86,7 +86,8 @@ impl Profile {
             }
         }
 
-        // References are resolved only when the profile is used.
+        // References are resolved only when the profile is used, so TLS and the login cannot be
+        // tried out now.
         if has_references {
             return Ok(());
         }

@@ -101,9 +101,12 @@ pub(crate) fn complete(
     // `bootstrap.servers`, except for a command that talks to a schema registry.
     let Some((option, key)) = program.address() else { return Ok(None) };
     let has_address = has_address(program, option, line);
+    // Remember, for the whole process, the options by which the line has named its cluster. Commands
+    // that are printed as advice repeat them.
     NAMED.get_or_init(|| naming_options(line));
 
-    // Find the name of the profile, or return if none applies.
+    // Find the name of the profile, or return if none applies. `is_remembered` says that it was
+    // chosen earlier, by `vltava profiles use`.
     let mut is_remembered = false;
     let name = match line.get("profile").as_deref() {
         Some([_, _, ..]) => return Err("--profile is given twice".to_owned()),
@@ -111,18 +114,21 @@ pub(crate) fn complete(
             return Err(format!("--profile excludes other properties that may have {key}"));
         }
         Some(names) => names.concat(),
+        // The line has an address, or the command means something else without one.
         None if has_address || option.ignores_variables => return Ok(None),
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
             // The properties in the line may name the cluster themselves.
             _ if properties_may_have(key, program, line) => return Ok(None),
             // A file with other brokers does not get the registry of the default cluster.
             [None, None] if properties_may_have(BROKERS, program, line) => return Ok(None),
+            // The line asks for something that needs no cluster, such as a list of backups.
             [None, None] if works_alone(option, line) => return Ok(None),
             [None, None] => match file::in_use() {
                 None => return complete_with_dev(program, option, key, line),
                 // A choice that somebody has made in a terminal must not redirect a script for Kafka.
                 Some(_) if convention::is_kafkas() => return Ok(None),
                 Some(name) => {
+                    // Refuse this profile in the folder of a `vltava dev` that is another cluster.
                     check_project(&name)?;
                     is_remembered = true;
                     name

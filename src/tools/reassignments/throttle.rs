@@ -137,6 +137,7 @@ async fn alter(
     cluster: &mut Cluster,
     resources: Vec<AlterConfigsResource>,
 ) -> Result<(), Exception> {
+    // Each broker is sent its own settings. All other changes go into one request at the end.
     let by_brokers = !cluster.is_for_controllers();
     let (broker_changes, others): (Vec<_>, Vec<_>) =
         resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);

@@ -127,8 +127,8 @@ impl ClientConfig {
     /// counts. Also loads certificates and logins, and resolves the bootstrap addresses. Warns of
     /// settings that are unknown or have no effect.
     pub fn new(client: Client, properties: &Properties) -> Result<Self, Exception> {
-        // A stray backslash joins two lines. Check this first, since other errors would quote the value,
-        // which may then contain a password.
+        // A stray backslash at the end of a line makes its value swallow the next setting. Check this
+        // first, since other errors would quote the value, which may then contain a password.
         if let Some((name, _)) = properties.iter().find(|(name, value)| has_swallowed(name, value))
         {
             return Err(Exception::plain(swallowed(name)));
@@ -144,6 +144,7 @@ impl ClientConfig {
             security: Security::default(),
             is_protected: false,
         };
+        // Whether the client uses TLS or SASL.
         config.is_protected =
             protocol != Choice::Default && protocol != Choice::Given(SecurityProtocol::Plaintext);
 
@@ -164,6 +165,7 @@ impl ClientConfig {
         )
         .map_err(Exception::plain)?;
 
+        // `TOLD` has the settings that need no further warning in this process.
         let unknown =
             given.iter().filter(|(name, _)| !is_known(name) && !TOLD.lock().contains(*name));
         let unknown = Vec::from_iter(unknown.map(|(name, value)| shown_name(name, value)));
@@ -178,7 +180,9 @@ impl ClientConfig {
         &mut self,
         given: &BTreeMap<String, String>,
     ) -> Result<Vec<&'static str>, Exception> {
-        // Settings of other clients come first: where a name is in the table twice, the client's own row counts.
+        // Each row of the table has a bit for each kind of client that it applies to. Give the
+        // settings of other clients their defaults first: where a name is in the table twice, this
+        // client's own row then overwrites the other.
         let client_bit = self.client as u8;
         let (own_keys, other_keys): (Vec<&Key>, Vec<&Key>) =
             KEYS.iter().partition(|key| key.clients & client_bit != 0);
