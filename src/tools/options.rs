@@ -83,7 +83,8 @@ impl Usage {
         while let Some(arg) = args.next() {
             // A stray is kept with the option before it, for the message about it.
             let previous_option = given.options.last().map(|(name, _)| *name);
-            // `--` ends the options. Kafka's scripts ignore the rest, and otherwise it is strays.
+            // `--` ends the options. The words after it are ignored in one of Kafka's scripts, and
+            // otherwise count as strays.
             if arg == "--" {
                 if !convention::is_kafkas() {
                     for word in args {
