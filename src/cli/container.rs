@@ -22,6 +22,7 @@ use vltava_protocol::types::{Uuid, host_port};
 use vltava_runtime::logging;
 
 /// Runs `vltava container`: runs the node until it is told to stop, and returns the exit code.
+/// `--like` names the image of Kafka whose variables and files the container has.
 pub(super) fn run(arguments: &[String]) -> i32 {
     let parsed = match CONTAINER.parse(arguments) {
         Ok(parsed) => parsed,
@@ -44,6 +45,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match prepare(image, &parsed) {
         // `--configure` has only written the files.
         Ok(None) => 0,
+        // `first` is what the node needs if it formats its log directories itself.
         Ok(Some((config, first, loggers))) => {
             server_start::serve(config, first, &startup_log_filter(&loggers), move |_| {
                 // Once the node is ready, apply the log levels from the container's variables.
@@ -102,6 +104,7 @@ fn prepare(
         start.warnings.push(error.to_string());
     }
 
+    // Resolve the references to secrets in the settings.
     let remarks = server::resolve(&mut start.settings, &variables)?;
     for warning in start.warnings.iter().chain(&remarks) {
         complain(&format!("vltava container: {warning}\n"));
@@ -189,8 +192,9 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
     const KEY: &str = "controller.quorum.auto.format.enable";
     let has_auto_format_setting = config.originals().contains_key(KEY);
 
-    // The default id of `apache/kafka` is the same everywhere, and so cannot tell a foreign cluster
-    // from this one.
+    // A new cluster without a given id gets the image's default id. But that of `apache/kafka` is the
+    // same everywhere, and so cannot tell a foreign cluster from this one. It is therefore not used
+    // if the operator has set the key for automatic formatting.
     let default_id = if has_auto_format_setting && image == Image::Apache {
         None
     } else {
@@ -198,7 +202,8 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
     };
     let cluster_id = start.cluster_id.clone().or(default_id);
 
-    // Formatting by the node itself is implied if it has peers and a dynamic quorum.
+    // Without that setting, the node formats itself if it has a dynamic quorum, and must ask other
+    // nodes before it can format.
     let has_peers = has_peers(image, &config, start, cluster_id.is_some());
     let is_implied =
         !has_auto_format_setting && has_peers && config.controller_quorum_voters().is_empty();
@@ -216,14 +221,17 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
 
     let mut settings = start.settings.clone();
     settings.insert(KEY.to_owned(), "true".to_owned());
+    // `is_alone` means that the node's only bootstrap server is the node itself.
     if !voters.is_empty() && is_alone(&config) {
-        // A new volume does not name the voters, so the node finds their leader only by this setting.
+        // A new volume does not name the voters, so the node finds their leader only through the
+        // bootstrap servers. List all initial controllers there.
         let servers: Vec<_> =
             voters.iter().map(|voter| host_port(&voter.host, voter.port)).collect();
         settings.insert("controller.quorum.bootstrap.servers".to_owned(), servers.join(","));
     }
 
     let first = FirstStart {
+        // A default id is only for a new node. A formatted one must match only an id that is given.
         cluster_id: if is_new { cluster_id } else { start.cluster_id.clone() },
         controllers: voters.into_iter().map(|voter| (voter.host, voter.port)).collect(),
         users: start.users.clone(),
@@ -254,6 +262,7 @@ fn has_peers(image: Image, config: &Config, start: &Start, has_cluster_id: bool)
 fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     let stored = stored_cluster(config)?;
     let is_new = stored.is_none();
+    // The cluster's id is the one that is given, or else the stored one, or else the default.
     let id = start.cluster_id.clone().or(stored).or_else(|| start.new_cluster_id.clone());
     if id.is_none() && image == Image::Confluent {
         return Err(Error::Config(

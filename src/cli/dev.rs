@@ -95,7 +95,7 @@ fn parse_options(parsed: Parsed) -> Result<Options, Stop> {
     }
 
     let port = DEV.number(&parsed, "port")?.unwrap_or(9092);
-    // With `--test`, `--advertise` belongs to the test options.
+    // With `--test`, `--advertise` is read by `test_options` below instead.
     let host = if parsed.has("test") { None } else { parsed.value("advertise") };
     if host.is_some() && parsed.has("secure") {
         let why = "--advertise cannot be used with --secure, whose certificate is for this machine";
@@ -155,6 +155,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         )));
     }
 
+    // Port 0 means any free port. The console and the registry get their usual ports if they can.
     let controller_port = if options.port == 0 { 0 } else { options.port.saturating_add(1) };
     let console = console_port(options.port, &options.dir);
     let registry = registry_port(options.port, console, &options.overrides);
@@ -176,8 +177,10 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         ),
         format!("console.listener=127.0.0.1:{console}"),
         format!("schema.registry.listener=127.0.0.1:{registry}"),
+        // Keep what is deleted for six hours, for `vltava undo`.
         UNDO.to_owned(),
     ];
+    // With `--advertise`, the registry, and below the broker, also listen for clients in containers.
     settings.extend(options.advertised.iter().flat_map(|advertised| advertised.registry(registry)));
 
     let mut users = Vec::new();
@@ -195,6 +198,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     let mut overrides = [
         &settings[..],
         &coordinator_settings(replication_factor, min_isr),
+        // The settings for Iceberg tables in the data directory.
         &table_settings(&options.dir),
         &security_settings,
         &options.overrides,
@@ -315,9 +319,11 @@ fn welcome(running: &vltava_node::Running, options: &Options, client_file: Optio
     let console = running.console_url().unwrap_or("off");
     let registry = running.registry_url().unwrap_or("off");
 
+    // Keep the console's port for the next start, so that a bookmark goes on working.
     if options.port != 0 {
         remember_console(console, &options.dir);
     }
+    // Tell the user at once when Ctrl-C has been received.
     task::spawn(async {
         tool::interrupted().await;
         complain(STOPPING);

@@ -184,6 +184,7 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         .zip(&controllers)
         .map(|(id, port)| format!("{id}@127.0.0.1:{port}"))
         .collect();
+    // These two ports must be known before the first node starts, so 0 is resolved to a free port.
     let console = known_port(dev::console_port(options.port, &home))?;
     let registry = known_port(dev::registry_port(options.port, console, &options.overrides))?;
 
@@ -206,6 +207,8 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
                 options.advertised.iter().flat_map(|advertised| advertised.registry(registry)),
             );
         }
+        // An override that names a port of the console, the registry or the metrics can apply to
+        // only one node.
         settings.extend(
             options
                 .overrides
@@ -312,6 +315,7 @@ async fn serve(mut members: Vec<Member>, options: &Options) -> Result<(), Error>
 async fn run_commands(members: &mut [Member], options: &Options) -> Result<(), Error> {
     await_serving(members).await?;
     say(&welcome(members, options));
+    // Keep the console's port for the next start, so that a bookmark goes on working.
     if let Some(url) = members.iter().find_map(|member| member.console.as_deref()) {
         dev::remember_console(url, &home(&options.dir));
     }

@@ -58,6 +58,8 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
 
     let password = password_in(&client)?;
     let path = |name: &str| dir.join(name).display().to_string();
+    // Clients log in by SCRAM over TLS. The node logs in to its own controller listener with its
+    // certificate, so that is a super user too.
     let settings = vec![
         format!("listeners=SASL_SSL://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"),
         "listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:SSL".to_owned(),

@@ -78,6 +78,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         say(&SIM.help().to_string());
         return 0;
     }
+    // `--plans` simulates nothing, but benchmarks the planner of reassignments.
     if arguments.iter().any(|argument| argument == "--plans") {
         return super::plans::run();
     }
@@ -97,10 +98,12 @@ pub(super) fn run(arguments: &[String]) -> i32 {
             .with_writer(std::io::stderr)
             .init();
     }
+    // `--plant all` checks that the simulator finds each of the deliberate bugs.
     if options.plants_all {
         return plant_all(&options);
     }
 
+    // Each thread takes the next seed until none is left.
     let next_seed = AtomicU64::new(0);
     let findings = AtomicUsize::new(0);
     let mut counts = Counts::default();

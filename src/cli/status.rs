@@ -42,13 +42,13 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let names_node = has_option(arguments, &["--address", "--config", "-c"]);
     let names_cluster = has_option(arguments, &["-b", "--bootstrap-server", "--profile"])
         || (profiles::is_chosen() && !names_node);
-    // If nothing is named, a running `vltava dev` is meant. `Some(None)` is one without an endpoint
-    // for monitoring.
+    // If nothing is named, a running `vltava dev` is meant. `dev_endpoint` is `None` if there is no
+    // such cluster to use, and `Some(None)` if it has no endpoint for monitoring.
     let dev_endpoint = match profiles::dev::find_intended() {
         _ if names_node || names_cluster => None,
         Ok(dev) => dev.map(|dev| dev.status),
         Err(why) => {
-            // An error in the options is reported first.
+            // It is unclear which `vltava dev` is meant. An error in the options takes precedence.
             complain(&format!("vltava status: {}\n", parse(arguments).err().unwrap_or(why)));
             return 2;
         }
@@ -62,6 +62,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
 
+    // The node's address comes from `--config` or `--address`, or else from that `vltava dev`.
     let options = match parse(arguments) {
         Ok(options) if options.config.is_some() => options,
         Ok(options) => Options { address: options.address.or(dev_endpoint.flatten()), ..options },

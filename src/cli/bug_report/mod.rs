@@ -165,12 +165,14 @@ fn write(archive: Archive, parsed: &Parsed, since: Millis) -> io::Result<String>
     let versions = std::mem::take(&mut report.versions);
     report.text("versions.txt", &versions);
     report.text("missing.txt", &missing);
+    // The report has kept the first error in writing the archive, which is returned only now.
     report.archive?.finish()?;
     Ok(format!("{}. {missing}", counted(report.files, "file")))
 }
 
 /// Adds each part to `report`: the files and endpoints that the command line names, then what the
-/// brokers know, then the controllers that are not brokers.
+/// brokers know, then the controllers that are not brokers. `report.get` notes a part that fails
+/// as missing, and returns `None`.
 async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     for (number, file) in (1..).zip(parsed.values("node-config")) {
         nodes::file(report, number, file);
@@ -181,6 +183,7 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     }
 
     let client_file = parsed.value("command-config");
+    // The nodes that are in the report already, so that one with both roles is not added twice.
     let mut seen = nodes::Seen::default();
     let mut controllers = parsed.value("controllers").map(str::to_owned);
     let to_controllers = false;

@@ -101,7 +101,8 @@ fn report_unformatted(
     findings: &mut Findings,
 ) {
     for directory in empty {
-        // Kafka reads this directory's name differently, and the data is in that other directory.
+        // Kafka reads the configuration file as Latin-1, and so garbles a name with other characters
+        // than ASCII. If the data is in a directory of that garbled name, do not advise formatting.
         if let Some(advice) = misread::advice(&Disk, directory) {
             findings.error(format!("log.dirs: {} is not formatted", directory.display()), advice);
             continue;
@@ -129,7 +130,8 @@ fn report_unformatted(
                  random-uuid` makes one)"
             )
         };
-        // Formatting an empty mount point whose disk is missing would start a new, empty cluster.
+        // Advise mounting first: formatting the mount point of a missing disk would start a new,
+        // empty cluster.
         let remedy = format!("mount its disk if it has one; if it is new: {format}");
         findings.error(format!("log.dirs: {} {what}", directory.display()), remedy);
     }

@@ -113,6 +113,7 @@ impl Host for System {
         let name = format!(".vltava-check-{}", std::process::id());
         let path = directory.join(&name);
         let link = directory.join(format!("{name}-link"));
+        // A hidden file that appears during the trial shows that the removal was only pretended.
         let hidden_before = count_hidden_files(directory)?;
 
         let file = Disk.create(&path)?;

@@ -184,9 +184,11 @@ fn check_startup(config: &Config, machine: &dyn Host, findings: &mut Findings) {
             "use only letters, digits, dots, hyphens and underscores",
         );
     }
+    // The master keys for encryption that Vault has not given.
     for problem in rehearsal.missing_keys {
         findings.error(problem, "look at Vault and the settings vault.*: see docs/secure/vault.md");
     }
+    // The LDAP directory cannot be searched.
     if let Some((are_settings_wrong, why)) = rehearsal.directory {
         if are_settings_wrong {
             findings.error(why, "correct the settings ldap.*: see docs/secure/ldap.md");

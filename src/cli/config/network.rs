@@ -78,7 +78,8 @@ fn bind_problem(
         "" | "0.0.0.0" => everywhere.to_vec(),
         host => machine.addresses(host),
     };
-    // Prefer IPv4, as Java and the node do.
+    // Of a host's addresses, prefer IPv4, as Java and the node do. The wildcard addresses keep their
+    // order, with IPv6 first.
     addresses.sort_by_key(|address| !address.is_ipv4() && !address.is_unspecified());
     let Some(first) = addresses.first() else {
         return Some((
@@ -97,7 +98,7 @@ fn bind_problem(
 
     let error = tried.err()?;
     Some(match error.kind() {
-        // The node may also have a capability that this user lacks.
+        // A running node may hold the port itself, or have a capability that this user lacks.
         ErrorKind::AddrInUse | ErrorKind::PermissionDenied if is_running => return None,
         ErrorKind::AddrInUse => (
             format!("port {port} is taken"),
@@ -142,13 +143,15 @@ fn is_alone(config: &Config) -> bool {
 /// Checks that the hosts which the node advertises resolve, and are not loopback addresses.
 pub(super) fn check_advertised_hosts(config: &Config, machine: &dyn Host, findings: &mut Findings) {
     let has_remote_controllers = controllers(config).iter().any(|host| !is_loopback(host));
+    // Whether this is a single node with both roles.
     let is_alone = is_alone(config);
 
     let mut advertised = Vec::new();
     if config.is_broker() {
         advertised.extend(config.advertised_broker_listeners());
     }
-    // With static voters, other nodes take a controller's address from their own settings.
+    // A controller's advertised address matters only in a dynamic quorum with other nodes. With
+    // static voters, the others take that address from their own settings.
     if config.is_controller() && config.controller_quorum_voters().is_empty() && !is_alone {
         advertised.extend(config.advertised_controller_listeners());
     }

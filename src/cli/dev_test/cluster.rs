@@ -70,11 +70,14 @@ impl TestCluster {
             registry,
             advertised_registry,
             faults,
+            // The reserved ports are only held, so that no other test takes those of a node that
+            // is starting or down.
             _ports: ports,
         };
 
         cluster.start_all().await?;
         if options.from.is_some() {
+            // End the sessions and transactions of the original's clients, once all partitions serve.
             opening::open(&mut cluster.nodes).await?;
             // Wait for the followers of the partitions that have just got a leader.
             cluster.await_stable().await?;
@@ -110,6 +113,7 @@ impl TestCluster {
     /// Runs a command until it has taken effect, and returns the fields of its answer. The commands
     /// about nodes answer with the list of nodes.
     pub(super) async fn execute(&mut self, command: Command) -> Result<Value, Error> {
+        // First notice the nodes whose processes have ended meanwhile.
         self.nodes.iter_mut().for_each(Node::refresh);
 
         match command {
@@ -155,6 +159,8 @@ impl TestCluster {
                     .await
                     .map(empty_answer);
             }
+            // The coordinator expires the group or the transaction. The nodes are asked in turn
+            // until one has done it.
             Command::ExpireGroup(name) => {
                 return self.ask_any(&["group", &name]).await.map(empty_answer);
             }
@@ -201,8 +207,9 @@ impl TestCluster {
         }
     }
 
-    /// Waits until the running nodes serve, know each other, and have their replicas in sync. Without a quorum they
-    /// cannot, so the command that restores it waits for all of them.
+    /// Waits until the running nodes serve, know each other, and have their replicas in sync.
+    /// Without a quorum that cannot happen, so this returns at once. The later command that restores
+    /// the quorum then waits for all nodes.
     async fn await_stable(&mut self) -> Result<(), Error> {
         if !self.has_quorum() {
             return Ok(());
@@ -210,7 +217,8 @@ impl TestCluster {
 
         let running: Vec<_> =
             self.nodes.iter().filter(|node| node.is_running()).map(|node| node.id).collect();
-        // First, each node must serve. The wait is cut short from time to time, to notice a node that died.
+        // First, each node must serve, which it shows by answering the question "serve". The wait
+        // for that is cut short from time to time, to notice a node that died.
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;

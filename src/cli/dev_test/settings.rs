@@ -119,7 +119,8 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         .collect::<Vec<_>>()
         .join(",");
 
-    // With `--advertise`, each node gets a further listener, for clients in containers.
+    // With `--advertise`, each node gets a further listener, for clients in containers. It is bound
+    // to that host if it is an address of this machine, and else to all addresses.
     let host = options.advertise.as_deref();
     let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
 
@@ -163,7 +164,8 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
             settings.extend(same_security(&settings));
         }
 
-        // Only the first node's settings are checked here.
+        // Load the first node's settings, to check them and to learn the address of its registry.
+        // `registry_url` switches the registry off if nobody could log in to it.
         if id == 1 {
             let config = load(&settings)?;
             check_loaded(options, &config)?;

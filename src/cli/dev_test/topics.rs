@@ -74,8 +74,8 @@ pub(super) async fn lead(
             && current.replica_nodes == replicas
     };
     until(async || {
-        // The result is ignored, and the election repeated: it is refused while the node is not in
-        // sync, and when it leads already.
+        // Ask for the election until the node leads. A refusal for the partition is ignored: that
+        // happens while the node is not in sync yet, and when it leads already.
         let mut client = node.client();
         partitions::elect(&mut client, Election::Preferred, Some(&to_elect), TIMEOUT_MS)
             .await

@@ -147,6 +147,8 @@ fn info(config: &Config, out: &mut dyn Write) -> io::Result<i32> {
     let mut first_properties = None;
     for directory in &directories {
         let name = directory.display();
+        // Report if the data is in a directory of the garbled name that Kafka makes of this one,
+        // because it reads the configuration file as Latin-1.
         if let Some(advice) = misread::advice(&Disk, directory) {
             problems.push(advice);
         }

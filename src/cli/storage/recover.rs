@@ -117,7 +117,8 @@ fn recover(
     };
     let environment = Environment::default();
 
-    // Ask this first: a node that stops during the checks may write more than the plan has read.
+    // Find out whether the node runs before the plan reads its log. A node that stops during the
+    // checks may write more than the plan has read, and must still count as running.
     let is_running = is_in_use(&Disk, config);
     // Checks the request, and describes its plan in `text`.
     let checked = actix_rt::System::new().block_on(Checked::new(config, &environment, &request))?;
@@ -127,10 +128,12 @@ fn recover(
     }
 
     out.flush()?;
+    // The node must be able to use the files that are written. So refuse to run as root if it has
+    // another user, and make new files writable for group 0, as containers need.
     check_user(config)?;
     crate::cli::container::share_with_group();
     if parsed.has("at-next-start") {
-        // Leaves an order in the node's directory.
+        // Store the request in the node's directory, where the node finds it when it starts.
         order::place(config, &environment, &request, &checked)?;
         return Ok(writeln!(
             out,

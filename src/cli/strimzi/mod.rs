@@ -54,11 +54,14 @@ fn prepare() -> Result<Config, Error> {
     let mut settings = properties(&mounted.join("server.config"))?;
     let agent_file = mounted.join("agent.config");
     let agent = if agent_file.exists() { Some(properties(&agent_file)?) } else { None };
+    // Add the pod's own variables, and the listeners for metrics and for Strimzi's agent.
     let mut warnings =
         strimzi::complete(&mut settings, &variables, agent).map_err(Error::Config)?;
+    // Join the mounted certificates that Open Policy Agent is trusted by into one file.
     opa_trust::prepare(&mut settings, Path::new(home), &std::env::temp_dir())?;
 
-    // The log starts first: the API server may keep the node waiting.
+    // Start the log before the references in the settings are resolved, since that may have to wait
+    // for the API server of Kubernetes. The log levels follow the mounted file from then on.
     start_logging(
         server::LOG,
         settings.get("logging.format").is_some_and(|format| format.trim() == "json"),

@@ -29,6 +29,7 @@ const FIRST_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 /// Makes the log directories ready for the node. New ones are formatted with `cluster_id` and the
 /// metadata version `version`.
 pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Result<(), Error> {
+    // Make new files writable for group 0, which all images and platforms use.
     share_with_group();
     let dirs = config.all_log_dirs();
     let search_depth = 2;
@@ -49,6 +50,7 @@ pub(super) fn prepare(config: &Config, cluster_id: &str, version: &str) -> Resul
     // This also refuses the directories of another node or cluster, before anything moves.
     request.run(&Disk, &mut io::sink()).map_err(|failure| Error::Config(failure.to_string()))?;
 
+    // If another log directory has the metadata log, `metadata.log.dir` has changed: move it.
     let new = config.metadata_log_dir();
     for old in dirs.iter().filter(|dir| **dir != new && dir.join(METADATA_LOG).is_dir()) {
         let what =
@@ -95,7 +97,8 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
                 "both have a metadata log, and they differ: move the one that is out of date off its volume",
             ));
         }
-        // The copy gets its real name only when it is complete.
+        // Copy to a temporary path beside the log directory, because Kafka takes each folder inside
+        // it for a partition. The copy gets its real name only when it is complete.
         let partial = cleared_beside(new_dir)?;
         copy(&old, &partial)?;
         remove_if_there(&new)?;
@@ -108,7 +111,7 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
         return Err(io::Error::other("the copy differs from the original, which is kept"));
     }
 
-    // A rename first, so that no half of a log is ever left under its name.
+    // Rename the original before deleting it, so that a crash never leaves half a log under its name.
     let aside = cleared_beside(old_dir)?;
     fs::rename(&old, &aside)?;
     Disk.fsync_dir(old_dir)?;

@@ -22,6 +22,7 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
     // The files are sorted, so the last segment of a log gives its end offset.
     let mut end_offsets = BTreeMap::new();
     for (name, (size, _)) in files {
+        // Skip the files of logs that were deleted or set aside.
         let Some(log) = name.parent().filter(|log| is_live(log)) else { continue };
         match name.extension().and_then(|extension| extension.to_str()) {
             Some("index" | "timeindex") => require(files, &name.with_extension("log"))?,
