@@ -171,7 +171,9 @@ impl Comparison {
     }
 
     /// Collects the findings that are reachable from the root pair, depth first, with their full
-    /// paths. A pair that is used in several places is explained only at the first.
+    /// paths. A pair of types is incompatible for reasons of two kinds: a finding about the pair
+    /// itself (`Own`), or a nested pair that is incompatible (`Inner`), which the walk then enters.
+    /// A pair that is used in several places is explained only at the first.
     fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         let mut path = String::new();

@@ -32,7 +32,8 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the id from the header if there is one, and else from the start of `data`.
+    /// Reads the schema id from the header if there is one, and else from the start of `data`, which
+    /// is the record's key or value.
     pub fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, SchemaError> {
         let place = if header.is_some() { "the header with the schema id" } else { "the data" };
         let bytes = header.unwrap_or(data);
@@ -58,6 +59,7 @@ impl<'a> Frame<'a> {
                 bytes.len()
             ))
         })?;
+        // With the id in a header, `data` has no prefix, and all of it is the payload.
         let bare = if header.is_some() { Some(data) } else { None };
         Ok(Self { id, rest, bare })
     }

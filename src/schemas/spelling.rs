@@ -76,6 +76,7 @@ fn begin_line(mark: char, depth: usize, out: &mut String) {
 
 /// Appends `json` to `out`, with its nested lines indented for the level `depth`.
 fn indent(json: &Json, depth: usize, out: &mut String) {
+    // `begin_line` writes the opening bracket or the comma, and then starts an indented line.
     let close = match json {
         Json::Array(items) if !items.is_empty() => {
             for (index, item) in items.iter().enumerate() {
@@ -93,7 +94,8 @@ fn indent(json: &Json, depth: usize, out: &mut String) {
             }
             '}'
         }
-        // Normalizes fractions: a registry may store `1.50` as `1.5`, which must not show up in a diff with a file.
+        // A registry may store `1.50` as `1.5`, which must not show up in a diff with a file. So a
+        // fraction that a double keeps without loss is printed as that double.
         Json::Number(text) if is_short_fraction(text) => {
             return out.push_str(&json.clone().into_value().to_string());
         }

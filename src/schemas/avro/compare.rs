@@ -27,6 +27,7 @@ impl Rules<'_> {
     fn judge(&self, ids: Pair, run: &mut Comparison) {
         let reader = &self.readers[ids.reader];
         let writer = &self.writers[ids.writer];
+        // Two records, two enums or two fixed types must also agree in their names.
         if reader.keyword() == writer.keyword() {
             check_names(reader, writer, run);
         }
@@ -63,7 +64,10 @@ impl Rules<'_> {
         }
     }
 
-    /// Checks that a reader union has a branch for each type of the writer. Named branches are matched by name.
+    /// Checks that the reader's union, which has `branches`, can read the type `writer`, or each of
+    /// its branches if it is a union too. A named type is compared only with the branches that have
+    /// its name, and an unnamed type with all unnamed branches. `run.spend_on` charges the look-up
+    /// of a name to the comparison's work budget.
     fn union(&self, branches: &[Id], writer: Id, run: &mut Comparison) {
         // The reader's branches by their simple names and their aliases. Unnamed ones are under
         // `None`.
@@ -98,7 +102,8 @@ impl Rules<'_> {
             let detail =
                 format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
             run.refuse("MISSING_UNION_BRANCH", &path, &detail);
-            // Java stops here. But if a branch of that name exists, the user needs to know why it is incompatible.
+            // Java reports only the missing branch. But if a branch of the same name and kind
+            // exists, the user needs to know why it is incompatible, so add its findings too.
             let same_kind = candidates
                 .into_iter()
                 .find(|branch| self.readers[**branch].keyword() == writer.keyword());
@@ -170,9 +175,10 @@ fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
     }
 }
 
-/// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: for a
-/// new schema that is the reader, and for one that is the writer. `READER`, `WRITER` and `ADVICE`
-/// are placeholders, which are filled in once it is known which schema is the new one.
+/// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: the
+/// first applies if the new schema is the reader, the second if it is the writer. `READER`,
+/// `WRITER` and `ADVICE` are placeholders, which `Incompatibility::message` fills in once it is
+/// known which schema is the new one.
 fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let (problem, advice) = match kind {

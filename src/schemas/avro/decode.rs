@@ -73,7 +73,8 @@ impl<'a> Decoder<'a> {
                 if self.form == Form::Readable || branch.is(Primitive::Null) {
                     return self.value(id, depth);
                 }
-                // Avro's JSON encoding wraps any branch but null in an object that names its type.
+                // Avro's JSON encoding wraps any branch but null in an object that names its type,
+                // such as `{"int": 1}`. The readable form, which is for people, omits that wrapper.
                 let entry = (self.key(branch.label())?, self.value(id, depth + 1)?);
                 Ok(Value::Object(Map::from_iter([entry])))
             }
@@ -101,6 +102,7 @@ impl<'a> Decoder<'a> {
                 let text = self.readable(logical).and_then(|logical| logical.show_number(number));
                 text.map_or(number.into(), Value::String)
             }
+            // `widen` keeps the printed digits: a plain cast would show 0.1 as 0.10000000149.
             Primitive::Float => double_value(widen(f32::from_le_bytes(self.chunk()?))),
             Primitive::Double => double_value(f64::from_le_bytes(self.chunk()?)),
             Primitive::Bytes => {

@@ -54,6 +54,7 @@ impl Checker<'_> {
         let types = self.types;
         match (&types[id].kind, value) {
             (Kind::Primitive(primitive), _) => Some(is_primitive(*primitive, value)),
+            // Java checks neither that the text is a symbol of the enum, nor the size of a fixed.
             (Kind::Enum(_) | Kind::Fixed(_), Json::String(_)) => Some(true),
             (Kind::Array(id), Json::Array(items)) => {
                 let parts = items.iter().map(|item| (*id, Some(item)));
@@ -64,7 +65,7 @@ impl Checker<'_> {
                 self.all_fit(parts, depth)
             }
             (Kind::Record(record), Json::Object(entries)) => {
-                // Looking up the keys counts as work too.
+                // Looking up the keys counts as work too: one step each, and one more per 32 bytes.
                 self.steps += entries.iter().map(|(key, _)| 1 + key.len() / 32).sum::<usize>();
                 let given: HashMap<usize, &Json> = entries
                     .iter()

@@ -62,8 +62,10 @@ impl Encoder<'_> {
         })
     }
 
-    /// Encodes `value` as the type `id`. `depth` is the level at which it is nested.
+    /// Encodes `value` as the type `id`. `depth` is the level at which it is nested. An error gets
+    /// the path to the faulty value, to which `within` adds one index or key at each level.
     fn value(&mut self, id: Id, value: &Value, depth: usize) -> Result<(), Mismatch> {
+        // Unions can have one value encoded many times over, so all work is charged to a budget.
         self.spend(32 + value.as_str().map_or(0, str::len))?;
         if depth > VALUE_DEPTH_MAX {
             return Err(Mismatch::fatal(format!(
@@ -186,7 +188,8 @@ impl Encoder<'_> {
         values: &Map<String, Value>,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        // Refuse unknown keys first. Only a default in the schema may have them.
+        // Refuse unknown keys first, unless the value is a field's default from the schema itself
+        // (`is_default`), where they are ignored.
         for key in values.keys() {
             self.spend(8 + key.len())?;
             if !self.is_default && record.field(key).is_none() {
@@ -225,16 +228,19 @@ impl Encoder<'_> {
     /// turn.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
-        // An object with one key is a wrapper if that key names a branch.
+        // An object with one key is a wrapper if that key names a branch. A field's default from the
+        // schema (`is_default`) never has a wrapper.
         let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
         let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
+        // Charge the work budget for going through the branches and comparing their names.
         self.spend(branches.len() * (2 + wrapped.map_or(0, |(label, _)| label.len() / 32)))?;
         let wrapped = wrapped.and_then(|(label, inner)| {
             let named = branches.iter().position(|id| types[*id].label() == label)?;
             Some((named, inner))
         });
 
-        // Float branches are tried last: a float would round a number that a later branch keeps exactly.
+        // Float branches are tried last: a float would round a number that a later branch keeps
+        // exactly. A default keeps the schema's order.
         let (floats, others): (Vec<_>, Vec<_>) = (0..branches.len()).partition(|&position| {
             !self.is_default && types[branches[position]].is(Primitive::Float)
         });
@@ -247,6 +253,7 @@ impl Encoder<'_> {
             write_zigzag(position as i64, self.out);
             let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };
             self.out.truncate(start);
+            // A limit of work or depth was reached, so no other branch is tried.
             if error.is_fatal() {
                 return Err(error);
             }

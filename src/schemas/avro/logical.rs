@@ -135,7 +135,9 @@ impl Logical {
 
     /// Converts the readable form of a decimal or a UUID to its bytes. Returns `Ok(None)` if
     /// `value` is not such a form, and must be taken as plain bytes. `size` is the size of a fixed
-    /// type.
+    /// type. `rounded` has the doubles, as bits, to which the JSON parser rounded longer numbers.
+    ///
+    /// A decimal is stored as its unscaled integer: 12.5 with the scale 2 is 1250.
     pub(super) fn read_bytes(
         self,
         value: &Value,
@@ -162,7 +164,8 @@ impl Logical {
         };
         let Some(decimal) = Decimal::parse(&text) else { return Ok(None) };
 
-        // JSON parsing may have rounded a number with many digits to one with few.
+        // JSON parsing may have rounded a number with many digits to one with few. Refuse it rather
+        // than store another amount than the user wrote.
         let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
         if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
             return Err(format!(
@@ -177,6 +180,8 @@ impl Logical {
             })?;
 
         // Two's complement, big-endian: as short as possible, or sign-extended to the fixed size.
+        // The shortest form drops those of the `i128`'s 16 bytes that only repeat the sign, but
+        // keeps one sign bit.
         let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
         let length = size.unwrap_or(16 - (sign_bits as usize - 1) / 8);
         let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];

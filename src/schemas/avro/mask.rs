@@ -69,10 +69,12 @@ impl AvroSchema {
                     let names = [&field.name].into_iter().chain(&field.aliases).cloned().collect();
                     let is_tagged = hidden.is_among(&field.properties);
                     let mut outlined = Field { names, is_tagged, ..Field::default() };
+                    // Adds the named types that the field's type contains, and the tags on the way.
                     self.describe(field.id, hidden, &mut outlined);
                     entry.fields.push(outlined);
                 }
             } else {
+                // An enum or a fixed type, which has no fields.
                 entry.is_leaf = true;
             }
             records.push(entry);
@@ -101,10 +103,13 @@ impl AvroSchema {
     }
 
     /// Compiles the plan that replaces the fields in `hidden`, and those that the topic's list of
-    /// approved fields, `approval`, leaves out.
+    /// approved fields, `approval`, leaves out. A `Place` is the id of a record type and the index
+    /// of a field in it. `work` limits the effort.
     ///
-    /// `without` has, for each tag with pseudonyms, the fields that would still be hidden without that
-    /// tag. A field that is hidden by such a tag alone gets pseudonyms, if its type allows that.
+    /// Some tags are configured to give pseudonyms and not blanks. `without` has one set for each
+    /// such tag: the fields that would still be hidden if the reader could see that tag. A field
+    /// that is missing from a set is hidden by that tag alone, and gets pseudonyms if its type
+    /// allows that.
     pub(crate) fn plan(
         &self,
         hidden: &HashSet<Place>,
@@ -120,10 +125,13 @@ impl AvroSchema {
             states: Numbered::new(Vec::new()),
             bytes: 0,
         };
-        // The whole value is the only field of the outline's last entry.
+        // The whole value can be hidden too. It is treated as the only field of an extra record
+        // type, whose id follows the schema's own types, as in `outline`.
         let whole_value = compiler.member((self.types.len(), 0), self.root, approval.clone())?;
 
-        // Compiling a step numbers the types within it, which this loop then reaches in turn.
+        // `states` lists the pairs of a type and an approval that need a step, which tells how to
+        // skip over such a value. Compiling a step appends the types within it to that list, and
+        // this loop then reaches them in turn.
         let mut steps = Vec::new();
         while let Some((id, approval)) = compiler.states.values.get(steps.len()).cloned() {
             steps.push(compiler.step(id, &approval)?);
@@ -242,8 +250,10 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    /// Compiles the step that reads over a value of the type `id`.
+    /// Compiles the step that reads over a value of the type `id`. `approval` is the part of the
+    /// topic's list of approved fields that applies within this value.
     fn step(&mut self, id: Id, approval: &Approval) -> Result<Step, SchemaError> {
+        // Gives the index that the step of a nested type will have. `plan` compiles that step later.
         let mut step_for = |id: &Id| self.states.number((*id, approval.clone()));
         Ok(match &self.schema.types[id].kind {
             Kind::Primitive(Primitive::Null) => Step::Fixed(0),
@@ -285,9 +295,11 @@ impl Compiler<'_> {
         if is_hidden && !self.schema.put_empty(id, &mut Vec::new(), &mut blank, self.work)? {
             return Err(SchemaError::invalid("the type of a hidden field has no empty value"));
         }
+        // Keep an estimate of the plan's memory.
         self.bytes += 64 + size_of::<Member>() + blank.len();
 
-        // Pseudonyms are those of the first tag without which the field would be shown.
+        // `without` has, for each tag with pseudonyms, the fields that stay hidden without that tag.
+        // The field gets the pseudonyms of the first tag without which it would be shown.
         let pseudonym = self.without.iter().position(|hidden| !hidden.contains(&place));
         let may_be_hashed =
             pseudonym.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);
@@ -322,7 +334,8 @@ fn reaches_hidden(steps: &[Step]) -> bool {
 
 impl AvroPlan {
     /// Copies `payload` to `out`, with the hidden fields replaced. Fails if it does not fit the
-    /// schema.
+    /// schema. `has_lost` in the outcome tells that a value was blanked, so that different records
+    /// may have become equal.
     pub(crate) fn run(&self, payload: &[u8], out: Output<'_>) -> Result<Outcome, Misfit> {
         let has_hidden = self.has_hidden;
         // A schema that is just `bytes` has no length and no fields. If it is hidden, writing
@@ -331,6 +344,7 @@ impl AvroPlan {
             return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
         }
 
+        // A few bytes can announce a billion values of no bytes, so limit how many are read.
         let values_left = 16 * payload.len() + 1_024;
         let mut run = Run {
             steps: &self.steps,
@@ -341,6 +355,7 @@ impl AvroPlan {
             has_lost: false,
         };
         // The last step stands for the whole value.
+        // With `true`, what is read is also copied, apart from the hidden fields.
         run.value::<true>(self.steps.len() - 1, 0)?;
 
         // Bytes left over show that another schema wrote the record. Avro's data have no field
@@ -348,6 +363,7 @@ impl AvroPlan {
         if !run.rest.is_empty() {
             return Err("it is longer than its schema says");
         }
+        // Copy the bytes after the last hidden field.
         run.flush();
         Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: run.has_lost })
     }
@@ -404,6 +420,7 @@ impl Run<'_, '_> {
                         return self.hash(member.id, tag);
                     }
                     // Copy up to the field, skip its bytes, and write the blank in their place.
+                    // `rest` is the input not yet read, and `pending` the input not yet copied.
                     self.has_lost = true;
                     self.flush();
                     self.value::<false>(member.id, depth)?;
@@ -435,8 +452,8 @@ impl Run<'_, '_> {
     fn hash(&mut self, id: Id, tag: usize) -> Result<(), Misfit> {
         self.values_left = self.values_left.checked_sub(1).ok_or("it has too many empty values")?;
 
-        // Copy all that precedes the value. So the branch indexes and block counts that the calls
-        // above this one have read reach the output unchanged.
+        // Copy all input that has been read so far. So the branch indexes and block counts that the
+        // outer calls of this function have read reach the output unchanged.
         self.flush();
         match &self.steps[id] {
             Step::Union(branches) => {
@@ -458,13 +475,14 @@ impl Run<'_, '_> {
                 let text =
                     self.out.pseudonyms[tag].text(self.rest.split_off(..length).ok_or(CUT_OFF)?);
                 write_zigzag(text.len() as i64, self.out.bytes);
+                // `put_blank` appends any replacement, and fails if the output grows too much.
                 self.out.put_blank(&text)?;
             }
             // Of these only null can occur, which has no bytes: see `can_be_hashed`.
             Step::Fixed(_) | Step::Map(_) | Step::Record(_) => {}
         }
 
-        // The original value must not be copied.
+        // The original value must not be copied, so let the next copy start after it.
         self.pending = self.rest;
         Ok(())
     }

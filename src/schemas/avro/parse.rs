@@ -150,6 +150,7 @@ impl Parser {
         }
 
         let aliases = distinct(aliases(json)?.into_iter().map(str::to_owned));
+        // Keys that Avro does not define for a field are kept as its custom properties.
         let properties = properties(json, |key| FIELD_KEYS.contains(&key));
         Ok(Field { name: name.to_owned(), id, doc: doc(json), default, order, aliases, properties })
     }

@@ -50,6 +50,8 @@ fn relative<'a>(full: &'a str, namespace: &str) -> &'a str {
 
 impl Printer<'_> {
     /// Prints the type `id` within the enclosing `namespace`; `None` if it is nested too deeply.
+    /// A union is printed as a list, a primitive without properties as its name, and any other type
+    /// as an object.
     fn schema(&mut self, id: Id, namespace: &str, depth: usize) -> Option<Json> {
         let types = self.types;
         let avro_type = &types[id];
@@ -58,6 +60,7 @@ impl Printer<'_> {
             return Some(Json::text(relative(avro_type.label(), namespace)));
         }
 
+        // Start with the attributes `type`, `name`, `namespace` and `doc`.
         let mut object = self.head(avro_type, namespace);
         match &avro_type.kind {
             Kind::Primitive(_) if avro_type.properties.is_empty() => {
@@ -159,13 +162,15 @@ impl Printer<'_> {
         Json::Object(object)
     }
 
-    /// Normalizes the numbers in a default value: the default `0` of a double becomes `0.0`.
+    /// Rewrites the numbers in a default `value` of the type `id` for the normalized text, so that
+    /// equal defaults are spelled alike: the default `0` of a double becomes `0.0`.
     fn normalize_numbers(&self, id: Id, value: &mut Json) {
         let number = value.as_number().and_then(|number| number.as_f64());
 
         match (&self.types[id].kind, number, &mut *value) {
             (Kind::Primitive(Primitive::Double), Some(number), _) => *value = Json::double(number),
             (Kind::Primitive(Primitive::Float), Some(number), _) => {
+                // Round to a float, and print only the digits that this float has.
                 *value = Json::double(widen(number as f32));
             }
             // The default of a union is taken as a value of its first branch.

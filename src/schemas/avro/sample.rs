@@ -21,6 +21,8 @@ impl AvroSchema {
     ///
     /// Avro writes a small number as one byte with twice its value, and most empty values as zeros.
     fn write_sample(&self, id: Id, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Option<()> {
+        // The budget counts values and levels. Past a first limit, optional parts are left out, so
+        // that a recursive type ends. Past a second limit, the sample is given up.
         let has_optional_parts = budget.spend(depth)?;
         let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
 
@@ -46,7 +48,8 @@ impl AvroSchema {
                 return record.fields.iter().try_for_each(|field| inner(&field.id, out));
             }
             (Kind::Union(branches), _) => {
-                // Choose null once optional parts are left out, and otherwise another branch.
+                // Choose null once optional parts are left out, and otherwise another branch. Only
+                // an index below 64 fits into the one byte that is written.
                 let index = branches
                     .iter()
                     .take(64)
@@ -62,10 +65,12 @@ impl AvroSchema {
                 1
             }
             (Kind::Map(value), _) if has_optional_parts => {
+                // A block of one entry, whose key has the length 3.
                 out.extend(b"\x02\x06key");
                 inner(value, out)?;
                 1
             }
+            // One zero byte is `false`, 0, an empty text, list or map, or an enum's first symbol.
             _ => 1,
         };
         out.resize(out.len() + trailing_zeros, 0);

@@ -22,10 +22,11 @@ impl AvroSchema {
         }
     }
 
-    /// Returns the type of the table column that holds values of the type `id`. `walk` guards
-    /// against types that contain themselves, and applies a logical type to the result.
+    /// Returns the type of the table column that holds values of the type `id`. `walk.enter` makes
+    /// it a column of JSON texts if the type contains itself, lies too deep, or has no members.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
         let avro_type = &self.types[id];
+        // A union of null and one other type has the column of that type.
         if let Kind::Union(branches) = &avro_type.kind
             && let [only] = Vec::from_iter(non_null_branches(&self.types, branches))[..]
         {
@@ -40,8 +41,8 @@ impl AvroSchema {
                 .iter()
                 .map(|field| {
                     let mut member = Member::named(&field.name, self.shape_of(field.id, walk)?);
-                    // A member's keys identify its column across versions, so a former name counts
-                    // too.
+                    // A member's keys identify its column across versions of the schema. An alias
+                    // is a former name, so it is a key too, unless another field now has that name.
                     let aliases =
                         field.aliases.iter().filter(|alias| record.field(alias).is_none());
                     member.keys.extend(aliases.cloned());
@@ -49,6 +50,7 @@ impl AvroSchema {
                 })
                 .collect::<Result<_, _>>()
                 .map(Shape::Struct),
+            // Any other union is a struct with one member for each branch.
             Kind::Union(branches) => {
                 let members = non_null_branches(&self.types, branches).map(|id| {
                     let label = self.types[id].label();
@@ -59,6 +61,8 @@ impl AvroSchema {
             }
             _ => Ok(Shape::Scalar(scalar(avro_type))),
         })?;
+        // Note what the schema says the stored value stands for, if `walk` asks for such meanings
+        // and the column's type does not tell it already.
         Ok(walk.meant(meaning(avro_type), stored))
     }
 
@@ -128,7 +132,8 @@ fn out_of_range() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
-    /// Decodes the next value, of the type `id`, to a cell of the given `shape`.
+    /// Decodes the next value, of the type `id`, to a cell of a table. `shape` is the column's type,
+    /// as `shape_of` gave it. The budget is charged a rough size in bytes for each cell and entry.
     fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(64)?;
         let avro_type = &self.types[id];
@@ -194,6 +199,7 @@ impl<'a> Decoder<'a> {
             (Kind::Primitive(Primitive::Null), _) => Cell::Null,
             (Kind::Primitive(Primitive::String), _) => self.checked_text()?,
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
+                // `number` converts a time or a timestamp to the unit of its column.
                 Cell::Long(number(avro_type, self.long()?).ok_or_else(out_of_range)?)
             }
             (Kind::Enum(enumeration), _) => Cell::Bytes(
@@ -202,6 +208,7 @@ impl<'a> Decoder<'a> {
             // A fixed type has a column of texts only if it is a UUID.
             (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
             (_, Scalar::Boolean) => {
+                // A cell holds a boolean as 0 or 1.
                 Cell::Long((self.primitive(Primitive::Boolean, None)? == true).into())
             }
             (_, Scalar::Float) => Cell::Double(f32::from_le_bytes(self.chunk()?).into()),

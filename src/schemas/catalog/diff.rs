@@ -116,8 +116,8 @@ fn with_extras(described: &Value) -> String {
 fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     let width = new.len() + 1;
     let cells = (old.len() + 1).saturating_mul(width);
-    // The number of common lines from each pair of positions on. The table stays empty if it would
-    // be too large.
+    // A table with a row for each old line and a column for each new one. A cell has the number of
+    // common lines from these two positions on. The table stays empty if it would be too large.
     let mut common = vec![0_u32; if cells <= CELLS_MAX { cells } else { 0 }];
     let rows = if common.is_empty() { 0 } else { old.len() };
     for row in (0..rows).rev() {
@@ -131,7 +131,8 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
         }
     }
 
-    // Walk through both lists, along the path with the most common lines.
+    // Walk through both lists, along the path with the most common lines. Without the table, the
+    // diff is coarser: where two lines differ, the old one always counts as removed.
     let mut row = 0;
     let mut column = 0;
     let mut lines = Vec::new();
@@ -144,6 +145,7 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
             {
                 (Change::Kept, new_line)
             }
+            // Skipping the new line leaves more common lines than skipping the old one.
             (Some(_), Some(new_line)) if rows > 0 && common[cell + 1] > common[cell + width] => {
                 (Change::Added, new_line)
             }

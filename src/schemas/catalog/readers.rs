@@ -61,7 +61,8 @@ impl Readers {
 
         let fetching = async {
             let described = catalog.described(id, &part.subject(topic)).await?;
-            // A subject that begins with `:.` lies in another context than the default.
+            // A subject that begins with `:.` lies in another context than the default. It is kept
+            // so that a decoded record can tell to which context its id belongs.
             let subject = described["subject"].as_str().filter(|subject| subject.starts_with(":."));
             let schema = catalog.parse(&described, "").await?;
             Ok(Reader { schema, qualified_subject: subject.map(Arc::from) })

@@ -97,8 +97,8 @@ impl Naming {
 
 impl<S: Source> Catalog<S> {
     /// Finds or registers the schema that `choice` names, and returns the writer for a topic's keys
-    /// or values. `message` is the full name of a Protobuf message; without it the first message of
-    /// the file is written.
+    /// or values. `naming` is the subject name strategy. `message` is the full name of a Protobuf
+    /// message; without it the first message of the file is written.
     pub async fn writer(
         &self,
         (topic, part): (&str, Part),
@@ -106,7 +106,8 @@ impl<S: Source> Catalog<S> {
         choice: &Choice,
         message: Option<&str>,
     ) -> Result<Writer, Refusal> {
-        // A subject that is named after the record is known only once the schema is parsed.
+        // A subject that is named after the record is known only once the schema is parsed, so it
+        // is an error here. Any other subject tells the registry in which context to look up ids.
         let early_subject = naming.subject(topic, part, None);
         let context = early_subject.as_deref().unwrap_or_default();
 
@@ -131,6 +132,7 @@ impl<S: Source> Catalog<S> {
         };
 
         let mut schema = self.parse(&described, context).await?;
+        // The message indexes, by which a Protobuf record names its message within the file.
         let mut indexes = indexes_in(&schema, message)?;
         let subject = naming.subject(topic, part, schema.record_name(&indexes))?;
 
@@ -151,6 +153,7 @@ impl<S: Source> Catalog<S> {
             }
         };
 
+        // A schema's rules, such as field encryption, cannot be run here, so refuse to write.
         refuse_rules(&stored)?;
         let id = stored["id"]
             .as_i64()

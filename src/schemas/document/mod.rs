@@ -138,8 +138,8 @@ impl Json {
         out
     }
 
-    /// Appends this value to `out` as JSON without white space. `fractions` says how numbers are
-    /// spelled.
+    /// Appends this value to `out` as JSON without white space. `fractions` says how a number such
+    /// as `1.50` is printed: as Java's `Double` or `BigDecimal` would, or as the source spelled it.
     fn write(&self, fractions: Fractions, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),

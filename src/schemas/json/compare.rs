@@ -76,7 +76,9 @@ impl Judge<'_> {
                 self.combined(*reader, readers, *writer, writers);
                 true
             }
-            // If only one side has branches, one of them must fit the other side.
+            // If only one side has branches, one of them must fit the other side. That suffices if
+            // the reader's node is an `anyOf` or a `oneOf`, if the writer's is an `allOf`, or if
+            // there is just one branch.
             (Kind::Combined(criterion, branches), _) => {
                 (branches.len() == 1 || *criterion != Criterion::All)
                     && self
@@ -111,7 +113,9 @@ impl Judge<'_> {
                 }
                 true
             }
+            // The contents of `if`, `then` and `else` are not compared.
             (Kind::Conditional { .. }, Kind::Conditional { .. }) => true,
+            // These are `$ref`s to documents that are not loaded, so only their URIs can be compared.
             (Kind::Foreign { uri: reader, .. }, Kind::Foreign { uri: writer, .. }) => {
                 self.run.spend_on(reader);
                 reader == writer
@@ -137,7 +141,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Compares the type-specific keywords of two nodes. Returns whether both are for the same JSON type.
+    /// Compares the type-specific keywords of two nodes, and records each way in which the reader is
+    /// stricter than the writer. Returns whether both are for the same JSON type.
     fn typed(&mut self, reader: &Typed, writer: &Typed) -> bool {
         match (&reader.rules, &writer.rules) {
             (Rules::Null, Rules::Null) | (Rules::Boolean, Rules::Boolean) => {}
@@ -172,6 +177,8 @@ impl Judge<'_> {
         }
 
         // The writer must have each of the reader's limits, and none of them may be wider.
+        // `beyond` is the wider direction: greater for a maximum, and less for a minimum. `added`
+        // and `tightened` are kinds of findings, such as `MAX_LENGTH_ADDED`.
         for limit in &reader.limits {
             let bound = limit.bound;
             let kind =
@@ -189,8 +196,8 @@ impl Judge<'_> {
         true
     }
 
-    /// Compares two nodes with `allOf`, `anyOf` or `oneOf`: their criteria, their numbers of
-    /// distinct branches, and whether these can be matched one to one.
+    /// Compares two nodes with `allOf`, `anyOf` or `oneOf`: which of these keywords they use (their
+    /// criteria), their numbers of distinct branches, and whether these can be matched one to one.
     fn combined(
         &mut self,
         reader: Criterion,
@@ -217,6 +224,8 @@ impl Judge<'_> {
         } else if readers.len() < writers.len() && writer != Criterion::All {
             self.refuse("SUM_TYPE_NARROWED", "");
         }
+        // `pair_off` counts how many of the writer's branches can each get a compatible branch of
+        // the reader for itself. No branch of the shorter list may be left over.
         if self.pair_off(&readers, &writers) < readers.len().min(writers.len()) {
             self.refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "");
         }
@@ -255,14 +264,15 @@ impl Judge<'_> {
         writers: &[Branch],
         partners: &mut [Option<usize>],
     ) {
+        // Give up if the comparison's work budget is used up.
         if !self.run.spend(1 + readers.len() / 16) {
             return;
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
             (0..readers.len()).partition(|position| partners[*position].is_none());
-        // The queue holds a writer's branch with the reader's branch that it would give up. For
-        // each reader's branch that may be given up, `claimants` has the queue entry that would
-        // then take it.
+        // The queue holds the writer's branches that look for a partner, each with the reader's
+        // branch that it would give up for a new one. For each reader's branch that may be given
+        // up, `claimants` has the queue entry that would then take it.
         let mut waiting = VecDeque::from([(start, None)]);
         let mut claimants: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
         while let Some((position, given_up)) = waiting.pop_front()
@@ -282,7 +292,8 @@ impl Judge<'_> {
                 return;
             }
 
-            // Otherwise ask the partners of the taken branches that fit to move.
+            // No free branch fits. For each taken branch that fits, queue its present partner to
+            // look for another. The branch leaves `taken`, so that it is claimed only once.
             taken.retain(|place| {
                 let fits = self.run.fits(self.pair(readers[*place].id, writer));
                 if let Some(partner) = partners[*place]

@@ -88,7 +88,9 @@ impl Judge<'_> {
     }
 
     /// Compares two objects: their shared, added and removed properties, their dependencies, and
-    /// their rules for additional properties.
+    /// their rules for additional properties. An added property is one that only the reader names.
+    /// `refuse` records an incompatibility, `require` demands that two nested schemas are
+    /// compatible, and `spend_on` charges the comparison's work budget.
     pub(super) fn objects(&mut self, reader: &Object, writer: &Object) {
         for (name, id) in &reader.properties {
             self.run.spend_on(name);
@@ -97,6 +99,7 @@ impl Judge<'_> {
                 self.property_added(name, *id, is_required, writer);
                 continue;
             };
+            // The writer may omit the property, which is harmless if the reader has a default.
             if is_required && !writer.required.contains(name) && !self.reader.nodes[*id].has_default
             {
                 self.refuse("REQUIRED_ATTRIBUTE_ADDED", &format!("/required/{}", short(name)));
@@ -116,7 +119,9 @@ impl Judge<'_> {
     }
 
     /// Checks a property that only the reader has a schema for, `id`. The writer's records may have
-    /// it all the same, with any value that the writer's content model allows for that name.
+    /// it all the same, with any value that the writer's content model allows for that name, so
+    /// `id` must accept all those values. They may also lack it, so a required property needs a
+    /// default. The compatibility policy LENIENT tolerates some of these findings.
     fn property_added(&mut self, name: &str, id: Id, is_required: bool, writer: &Object) {
         let path = format!("/properties/{}", short(name));
         let has_default = self.reader.nodes[id].has_default;
@@ -170,6 +175,7 @@ impl Judge<'_> {
         // same.
         for (name, needed) in &reader.dependent_names {
             let written = writer.dependent_names.get(name);
+            // This loop only charges the work budget for the names that are compared below.
             let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
             for name in names {
                 self.run.spend_on(name);
@@ -221,6 +227,8 @@ impl Judge<'_> {
     /// Compares two arrays: the schema of all items, each position of their tuples, the rules for
     /// additional items, and uniqueness.
     pub(super) fn arrays(&mut self, reader: &Array, writer: &Array) {
+        // `require` demands that the reader's schema accepts all that the writer's does, and returns
+        // whether it does. `refuse` records an incompatibility.
         match (reader.items, writer.items) {
             (Some(id), Some(written)) => _ = self.require(id, written, || "/items".to_owned()),
             (Some(_), None) => self.refuse("SCHEMA_ADDED", "/items"),
@@ -228,6 +236,7 @@ impl Judge<'_> {
         }
 
         // A position that only one tuple has is checked against the other array's content model.
+        // An item is "added" if only the reader has it, and "removed" if only the writer has it.
         let [readers, writers] =
             [reader, writer].map(|array| array.tuple.as_deref().unwrap_or_default());
         let models = (model(self.reader, reader.rest), model(self.writer, writer.rest));

@@ -27,6 +27,8 @@ pub(super) fn explain(Finding { kind, path, detail }: Finding) -> Incompatibilit
 }
 
 /// Returns the problem and the advice for a change of properties or items; `None` for other kinds.
+/// The first piece of advice applies if the new schema is the reader, the second if it is the
+/// writer. The caller replaces `{reader}` and `{writer}`.
 fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
     Some(match kind {
         // Properties.
@@ -82,7 +84,9 @@ fn explain_content_change(kind: &str) -> Option<(&'static str, Advice)> {
     })
 }
 
-/// Returns the problem and the advice for a change of any other keyword.
+/// Returns the problem and the advice for a change of a keyword that is not about properties or
+/// items. The first piece of advice applies if the new schema is the reader, the second if it is
+/// the writer. The caller replaces `{reader}` and `{writer}`.
 fn explain_keyword_change(kind: &str) -> (&'static str, Advice) {
     match kind {
         "TYPE_CHANGED" | "COMBINED_TYPE_CHANGED" => (

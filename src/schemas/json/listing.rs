@@ -71,7 +71,16 @@ impl Walk<'_> {
         }
     }
 
-    /// Lists the value at `path`, and all its items and properties.
+    /// Adds the value at `path`, and all its items and properties, to the sets of the listing:
+    ///
+    /// * `tagged`: the hidden properties.
+    /// * `clear`: the shown properties.
+    /// * `emptied`: the objects that arrive empty.
+    /// * `invalid`: the values that break their schema once they are masked.
+    ///
+    /// `key` has the plan's state for this position, which says what to do with a value there, and
+    /// how far the configured paths have matched. Unless `counts_tags` is set, only what these
+    /// paths hide is listed as hidden, and not what the tags in the schemas hide.
     fn value(&mut self, key: &Key, path: &str, is_required: bool) -> Result<(), SchemaError> {
         let state = &self.plan.states[key.state];
         if state.is_hidden {
@@ -81,13 +90,14 @@ impl Walk<'_> {
             return Ok(());
         }
 
-        // An object whose schema names no property loses all of them.
+        // Masking leaves out the properties that the schema does not describe, by name, by pattern
+        // (`naming`) or all at once (`names_all`). If it describes none, the object arrives empty.
         let allows_other_names = state.names_all || !state.naming.is_empty();
         let may_be_object = key.state != UNDESCRIBED && state.kinds & OBJECT != 0;
         if may_be_object && state.properties.is_empty() && !allows_other_names {
             self.listing.emptied.insert(path.to_owned());
         }
-        // Hidden items are left out, so the array arrives empty.
+        // Hidden items are left out, so the array arrives empty, which this schema refuses.
         if state.needs_items && self.plan.states[state.items].is_hidden {
             self.listing.invalid.insert(path.to_owned());
         }
@@ -103,6 +113,7 @@ impl Walk<'_> {
         *visits += 1;
         self.ancestors.push(key.clone());
 
+        // `hiding` has the patterns of `patternProperties` whose schemas have a hidden tag.
         if self.counts_tags && !state.hiding.is_empty() {
             self.listing.tagged.insert(format!("{path}.(names that match a pattern)"));
         }
@@ -111,13 +122,15 @@ impl Walk<'_> {
 
         for property in &state.properties {
             let Ok(name) = str::from_utf8(&property.name) else { continue };
+            // A property without a state is named only by other versions of the schema.
             let Some(inner) = property.state else { continue };
             let inner_path = self.property(key, path, name, inner, property.is_required)?;
             if !self.listing.tagged.contains(&inner_path) {
                 self.listing.clear.insert(inner_path);
             }
         }
-        // A guessed name is listed only if it turns out to be hidden.
+        // The names that the schema allows without listing them cannot be enumerated, so try the
+        // caller's guesses, and `*` for any name. A guess is listed only if it turns out to be hidden.
         if allows_other_names {
             for name in self.guesses.iter().copied().chain(["*"]) {
                 self.property(key, path, name, state.rest, false)?;

@@ -50,7 +50,8 @@ const KEY_BYTES_MAX: usize = 32 << 20;
 
 type Loaded<T> = Result<T, SchemaError>;
 
-/// Loads a JSON Schema. Returns its nodes, its root node and its patterns.
+/// Loads a JSON Schema. Returns its nodes, its root node and its compiled regular expressions.
+/// `references` has the names and documents of the other schemas that a `$ref` may point to.
 pub(super) fn load(
     root: &Json,
     references: &[(&str, Json)],
@@ -59,6 +60,7 @@ pub(super) fn load(
     if !matches!(root, Json::Object(_) | Json::Bool(_)) {
         return Err(SchemaError::invalid("a JSON Schema must be an object, true or false"));
     }
+    // A schema that does not tell its draft is read as draft 7.
     let draft = Draft::detect(root, Draft::Seven);
     let mut loader = Loader {
         index: Index::new((root, draft), references),
@@ -84,6 +86,7 @@ pub(super) fn load(
         loader.nodes[id].kind = Kind::Ref(target);
     }
 
+    // Point each `$ref` at the end of its chain of `$ref`s.
     loader.shorten_refs()?;
     loader.nodes.shrink_to_fit();
     Ok((loader.nodes, root, loader.patterns))
@@ -137,6 +140,7 @@ impl<'a> Loader<'a> {
     /// Loads a schema, unless it is loaded already. `owner` is the keyword or property that has it,
     /// for errors.
     fn schema(&mut self, json: &'a Json, owner: &str) -> Loaded<Id> {
+        // A schema is known by its address in memory, as several `$ref`s may lead to the same one.
         if let Some(id) = self.loaded.get(&address(json)) {
             return Ok(*id);
         }
@@ -316,6 +320,7 @@ impl<'a> Loader<'a> {
         }
 
         // `minLength` implies a string, for example. In the modern drafts `format` implies nothing.
+        // `TYPES` has each type's keywords in all drafts, and those that the modern drafts add.
         let is_modern = self.draft == Draft::Modern;
         for (name, keywords, modern) in &TYPES {
             let modern: &[&str] = if is_modern { modern } else { &[] };
@@ -364,8 +369,9 @@ impl<'a> Loader<'a> {
         Ok(self.patterns.add(source))
     }
 
-    /// Loads the keywords that limit one of `measures`, such as `maxLength`. `minContains` defaults
-    /// to 1.
+    /// Loads the keywords that limit one of `measures`, such as `maxLength` for the length.
+    /// `minContains` and `maxContains` count only beside a `contains` in the modern drafts, and then
+    /// `minContains` defaults to 1.
     fn limits(&self, json: &'a Json, measures: &[Measure]) -> Loaded<Vec<Limit>> {
         let mut limits = Vec::new();
         for bound in BOUNDS.iter().filter(|bound| measures.contains(&bound.measure)) {
@@ -378,7 +384,7 @@ impl<'a> Loader<'a> {
             }
 
             // In draft 4 `exclusiveMaximum` is a boolean that modifies `maximum`, which was loaded
-            // before it. The same holds for the minimum.
+            // before it. The same holds for the minimum. `beyond` tells a maximum from a minimum.
             if is_exclusive && self.draft == Draft::Four {
                 let is_set = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
                 if let Some(limit) = limits
@@ -425,6 +431,7 @@ impl<'a> Loader<'a> {
         let (schemas, rest_keyword, has_items) = match (prefix, json.get("items")) {
             (Some(prefix), _) => (Some(prefix), "items", false),
             (None, Some(Json::Array(tuple))) => (Some(tuple.as_slice()), "additionalItems", false),
+            // `items: false` or `true` is taken as the rule for what follows an empty tuple.
             (None, Some(Json::Bool(_))) if is_modern => (Some(&[][..]), "items", false),
             (None, _) => (None, "additionalItems", true),
         };
@@ -446,9 +453,11 @@ impl<'a> Loader<'a> {
 
     /// Loads the keywords of an object: its properties, patterns and dependencies.
     fn object(&mut self, json: &'a Json) -> Loaded<Rules> {
+        // Start with the keywords that have a single value, such as `required`.
         let mut object = self.object_head(json)?;
         for (name, schema) in self.entries(json, "properties")? {
-            // Schemas in use have put the `$id` of an object among its properties, and Confluent's registry allows it.
+            // Schemas in use have put the `$id` of an object among its properties, and Confluent's
+            // registry allows it. Such an entry has a text in place of a schema, and is skipped.
             let id_keyword = if self.draft == Draft::Four { "id" } else { "$id" };
             if name != id_keyword || schema.as_str().is_none() {
                 object.properties.insert(name.clone(), self.schema(schema, name)?);

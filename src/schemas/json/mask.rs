@@ -89,7 +89,8 @@ pub(crate) struct Buffers {
 
 impl JsonPlan {
     /// Copies the JSON in `payload` to `out`, without what is hidden or not named by the schema.
-    /// Anything after the first value is dropped.
+    /// Anything after the first value is dropped. `has_lost` in the outcome tells that data were
+    /// removed, so that different records may have become equal.
     pub(crate) fn run(
         &self,
         payload: &[u8],
@@ -104,12 +105,13 @@ impl JsonPlan {
         scratch.paths.extend(paths.start());
         paths.advance(&mut scratch.paths, b"$");
 
+        // Skip a byte order mark, and limit the work of matching names against regular expressions.
         let rest = payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(payload);
         let steps_left = 64 * payload.len() + 10_000;
         let outcome = Outcome::default();
         let mut run = Run { plan: self, rest, out, scratch, steps_left, outcome };
 
-        // A tag on the root schema hides the whole value.
+        // A tag on the root schema hides the whole value. Only properties are hidden by a path.
         let root = &self.states[self.root];
         let is_on_path = false;
         if let Some(tag) = run.pseudonym_tag(root, is_on_path)
@@ -257,7 +259,7 @@ impl<'a> Run<'a, '_> {
         };
 
         // A value of the wrong kind is refused: a string in place of an object may be that object,
-        // encoded twice, with all its hidden properties.
+        // encoded twice, with all its hidden properties. Null holds no data, and always passes.
         let is_null = first == b'n';
         if state.kinds & kind == 0 && !is_null {
             return Err("a value has another type than its schema");
@@ -289,7 +291,7 @@ impl<'a> Run<'a, '_> {
             }
         }
 
-        // Takes back the comma behind the last member.
+        // Take back the comma behind the last member, if any member was copied.
         self.out.bytes.truncate(start.max(self.out.bytes.len() - 1));
         self.out.bytes.push(close);
         Ok(())
@@ -329,13 +331,15 @@ impl<'a> Run<'a, '_> {
         }
 
         // Does a tagged path end at this property? Push a copy of the enclosing object's matcher
-        // state, and advance it by `.name`. It is popped at the end.
+        // state, which is the last `paths.words()` entries of the stack, and advance it by `.name`.
+        // It is popped at the end.
         let paths = &plan.matchers.paths;
         let outer_states = matcher_stack.len();
         let outer_path = path.len();
         let mut is_on_path = false;
         if !paths.is_empty() {
-            // Only `pseudonym_tag` needs the path as a text.
+            // Only `pseudonym_tag` needs the path as a text. `without` has an entry for each tag
+            // with pseudonyms.
             if !plan.without.is_empty() {
                 path.extend(b".".iter().chain(name));
             }
@@ -346,6 +350,7 @@ impl<'a> Run<'a, '_> {
         self.outcome.has_hidden |= is_on_path;
 
         let mut is_written = false;
+        // `find` gives nothing if the schema does not describe the name, or a tagged pattern hides it.
         if let Some((id, is_required)) = plan.find(owner, name, &mut self.steps_left)? {
             let state = &plan.states[id];
             let is_hidden = is_on_path || state.is_hidden;

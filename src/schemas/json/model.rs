@@ -219,6 +219,7 @@ pub(super) fn key_of(value: &Value) -> String {
 fn write_key(value: &Value, key: &mut String) {
     match value {
         Value::Number(number) => match number.as_f64() {
+            // The bound keeps the number within the range of an `i128`.
             Some(whole) if number.is_f64() && whole.fract() == 0.0 && whole.abs() < 1e30 => {
                 key.push_str(&(whole as i128).to_string());
             }

@@ -52,9 +52,16 @@ impl<'a> Origins<'a> {
         self.schema(json, subject, name);
     }
 
-    /// Notes the definitions, the anchors and the parts within the schema `json`. `name` is a hash
-    /// of the keys that lead to it from the root, which is the same in each version that has it
-    /// there.
+    /// Walks through the keywords of the schema `json`, and notes what a `$ref` may point to:
+    ///
+    /// * in `named`, the definitions and anchors, each with a hash that identifies it;
+    /// * in `dynamic`, the possible targets of a dynamic reference;
+    /// * in `parts`, each nested schema with its parent, and whether it describes a property, the
+    ///   items, or the same value as the parent, as a branch of `allOf` does.
+    ///
+    /// `subject` is the document's subject in the registry. `name` is a hash of the subject and of
+    /// the keys that lead from the root to `json`, so it is the same in each version of the
+    /// document that has a schema at that place.
     fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
             // Drafts spell this keyword differently, and a version may change its draft.

@@ -94,18 +94,23 @@ impl Patterns {
         Err(failed("takes too long"))
     }
 
-    /// Compiles a pattern under the smallest of `SIZES` that suffices, and charges the budget for
-    /// each attempt. Returns `None` if the pattern is too large or not supported.
+    /// Compiles a pattern under the smallest of the memory limits in `SIZES` that suffices, and
+    /// charges the schema's budget for each attempt. The result also has an estimate of what a match
+    /// costs. Returns `None` if the pattern is too large or not supported.
     fn compile(&self, source: &str) -> Option<Box<Compiled>> {
         if source.len() > SOURCE_BYTES_MAX {
             return None;
         }
         let source = translate(source);
 
-        // A pattern with look-around or back references is split into several automata, and matched by backtracking.
+        // A pattern with look-around or back references is split into several automata, and matched
+        // by backtracking. `pieces` estimates their number, and is `None` for any other pattern.
         let tree = Expr::parse_tree(&source).ok()?;
         let pieces = backtracking_parts(&tree.expr);
+        // Compiling a class that ignores case may visit all of Unicode, and so costs extra.
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
+        // The cost of a match grows with the number of states, and is quadratic in the text's length
+        // if a look-around may scan the text again from each position (`rereads`).
         let states = states(&tree.expr);
         let rereads = pieces.is_some() && !looks_once(&tree.expr);
 
@@ -229,6 +234,7 @@ fn translate(source: &str) -> String {
                     }
                 }
                 Some(letter) if letter.is_ascii_alphanumeric() => out.extend(['\\', letter]),
+                // Write the sign by its code, as `\x{2e}`, which has no special meaning.
                 Some(sign) => out.push_str(&format!("\\x{{{:x}}}", u32::from(sign))),
                 None => out.push('\\'),
             },

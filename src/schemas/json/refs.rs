@@ -107,11 +107,13 @@ impl<'a> Index<'a> {
     /// within it: the base URI and the document against which their `$ref`s are resolved.
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
         let mut scope = outer.clone();
+        // `top` is the root of the scope's document, and that document's draft.
         let draft = outer.top.1;
         let text = |key: &str| json.get(key).and_then(Json::as_str);
         let id = text(if draft == Draft::Four { "id" } else { "$id" }).unwrap_or_default();
         let (id, anchor) = id.split_once('#').unwrap_or((id, ""));
-        // Before 2019-09 the keywords beside a `$ref` mean nothing.
+        // Before 2019-09 the keywords beside a `$ref` mean nothing, so an `$id` there is ignored,
+        // except on the root of the document.
         let is_ignored =
             draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, outer.top.0);
 
@@ -122,6 +124,7 @@ impl<'a> Index<'a> {
             self.by_uri.entry(scope.uri.clone()).or_insert(scope.top);
         }
 
+        // An anchor is named by its own keyword, or by the part of the `$id` after the `#`.
         for name in [Some(anchor), text("$anchor"), text("$dynamicAnchor")].into_iter().flatten() {
             if !name.is_empty() {
                 self.anchors.entry((address(scope.top.0), name)).or_insert(json);

@@ -13,6 +13,8 @@ impl JsonSchema {
 
     /// Returns a sample of the node `id`, or `None` if it has none within the limits.
     fn sample_of(&self, id: Id, depth: usize, budget: &Budget) -> Option<Value> {
+        // The budget counts values and levels. Past a first limit, optional parts are left out, so
+        // that a recursive schema ends. Past a second limit, the sample is given up.
         let has_optional_parts = budget.spend(depth)?;
         let inner = |id: Id| self.sample_of(id, depth + 1, budget);
         Some(match &self.nodes[id].kind {
@@ -35,6 +37,7 @@ impl JsonSchema {
                 }
                 whole
             }
+            // For `anyOf` and `oneOf`, take the first sample that is not null, if there is one.
             Kind::Combined(_, branches) => branches
                 .iter()
                 .filter_map(|branch| inner(branch.id))

@@ -104,8 +104,9 @@ fn kind_bit(type_name: &str) -> u8 {
     }
 }
 
-/// Returns the kinds of values that a schema object is about, as bits, and the text of an empty
-/// value that it allows. Null is preferred.
+/// Returns the kinds of values that a schema object is about, as the bits `SCALAR`, `ARRAY` and
+/// `OBJECT`, and the JSON text of an empty value that it allows. That text can stand in for a
+/// hidden value. Null is preferred.
 fn kinds_and_empty(json: &Json) -> (u8, Option<String>) {
     let types: Vec<_> = listed(json, "type").iter().filter_map(Json::as_str).collect();
     let mut kinds = types.iter().fold(0, |kinds, name| kinds | kind_bit(name));
@@ -166,7 +167,8 @@ impl<'a> Numbering<'a> {
 
 impl Graph {
     /// Adds the nodes of one version: one for each schema object of `source`, and for those that it
-    /// uses in the documents that it refers to. `version` is its index among all sources.
+    /// uses in the documents that it refers to. `version` is its index among all sources, and
+    /// `hidden` has the tags that the reader may not see.
     pub(crate) fn add(
         &mut self,
         version: usize,
@@ -201,9 +203,12 @@ impl Graph {
         while let Some(&json) = numbering.objects.get(self.nodes.len() - base) {
             let mut node =
                 Node { version, ..self.node(json, &mut numbering, &mut index, &origins) };
+            // The schemas under keywords such as `not` describe no part that could be left out, so
+            // a tag anywhere in them hides the whole value.
             let mut opaque_schemas = OPAQUE.iter().filter_map(|key| json.get(key));
             node.is_tagged |= hidden.is_among(json.as_object().unwrap_or_default())
                 || opaque_schemas.any(|schema| has_tag_within(schema, hidden));
+            // Keep a rough estimate of the graph's memory.
             self.bytes += size_of::<Node>() + 96 * (node.properties.len() + node.required.len());
             self.nodes.push(node);
         }
@@ -238,18 +243,20 @@ impl Graph {
                     let id = numbering.id(target);
                     let (definition, steps) = origins.way_to(target);
                     node.same_value.push(id);
-                    // The target lies within a definition. `finish` looks for it in the other
-                    // versions.
+                    // `steps` lead from a definition to the target, so the target is only a part of
+                    // it. `finish` takes the same steps in the other versions, to find it there.
                     if !steps.is_empty() {
                         self.parts.insert(id, (numbering.id(definition), steps));
                     }
                 }
-                // The tags of a document that another registry has fetched are unknown.
+                // The target is in none of the documents, so its tags are unknown. Only the
+                // meta-schemas of JSON Schema itself are taken to have none.
                 None => node.is_tagged |= meta_schema(uri).is_none(),
             }
         }
 
-        // A dynamic reference may lead to any dynamic anchor.
+        // A dynamic reference may lead to any dynamic anchor. If there are too many to follow, the
+        // value is hidden to be safe.
         if json.get("$dynamicRef").or(json.get("$recursiveRef")).is_some() {
             node.is_tagged |= origins.dynamic.len() > DYNAMIC_MAX;
             node.same_value.extend(
@@ -366,7 +373,7 @@ impl Graph {
         }
 
         // `unevaluatedProperties` applies only in versions in which no other keyword covers the
-        // name.
+        // name. `evaluating` has the versions in which one does.
         let evaluating: Set = schemas.iter().map(|id| self.nodes[*id].version).collect();
         schemas.extend(
             nodes
@@ -440,6 +447,7 @@ impl Graph {
         approval: &Approval,
         work: &mut Work,
     ) -> Result<JsonPlan, SchemaError> {
+        // The range of this version's nodes, of which the first is its root.
         let own = self
             .versions
             .get(&version)
@@ -463,6 +471,7 @@ impl Graph {
             states.push(state);
         }
 
+        // `hiding` has the tagged patterns of `patternProperties`, which hide the names they match.
         let has_tags = states.iter().any(|state| state.is_hidden || !state.hiding.is_empty());
         let without = without.iter().map(|graph| graph.matchers.clone()).collect();
         Ok(JsonPlan { states, without, root, has_tags, matchers: self.matchers.clone(), bytes })
@@ -504,17 +513,20 @@ impl<'a> Compiler<'a> {
         let kinds = own.iter().fold(0, |kinds, node| kinds | node.kinds);
         // A schema that says nothing about the kind of the value allows any.
         let kinds = if kinds == 0 { SCALAR | ARRAY | OBJECT } else { kinds };
-        // With a list of approved fields, a scalar may be shown only if it is listed itself.
+        // With a list of approved fields, a scalar may be shown only if it is listed itself. An
+        // object or an array may still lead to listed fields, unless `approval` is empty.
         let kinds = if approval.is_listed() { kinds } else { kinds & !SCALAR };
         let is_hidden = graph.is_tagged(set) || approval.is_empty() || kinds == 0;
         let mut state = State { kinds, is_hidden, ..State::default() };
 
-        // A scalar may get the pseudonyms of each tag without which it would be shown.
+        // A scalar may get the pseudonyms of each tag without which it would be shown. `without`
+        // has, for each tag with pseudonyms, the graph in which that tag hides nothing.
         if approval.is_listed() && kinds == SCALAR {
             let tags = 0..self.without.len();
             state.pseudonyms.extend(tags.filter(|tag| !self.without[*tag].is_tagged(set)));
         }
-        // Paths are matched only while a record is read, so with paths any value may need a blank.
+        // A blank is the empty value that stands in for a hidden one. Tagged paths such as `**.ssn`
+        // are matched only while a record is read, so with paths any value may need a blank.
         if state.is_hidden || !graph.matchers.paths.is_empty() {
             state.is_blank_valid = self.put_empty(set, 0, &mut state.blank)?;
         }
@@ -545,15 +557,20 @@ impl<'a> Compiler<'a> {
         // `JsonPlan::find` searches them in this order.
         state.properties.sort_by(|a, b| (a.name.len(), &a.name).cmp(&(b.name.len(), &b.name)));
 
-        // Other properties are never on a list of approved fields.
+        // Other properties are never on a list of approved fields, so they can be shown only if the
+        // value is approved as a whole.
         if *approval == Approval::All {
             self.add_other_properties(set, &mut state)?;
         }
         Ok(state)
     }
 
-    /// Sets the rules in `state` for the properties that no schema in `set` names. They all share
-    /// one state. A pattern with a hidden tag counts only for the names that it matches.
+    /// Sets the rules in `state` for the properties that no schema in `set` lists by name. They all
+    /// share the state `rest`. Such a property is kept only if the record's own version describes
+    /// it: by a schema for all other properties (`names_all`), or by a pattern (`naming`).
+    ///
+    /// A pattern with a hidden tag would hide all of them if it were part of `rest`. So it goes
+    /// into `hiding`, and counts only for the names that it matches.
     fn add_other_properties(&mut self, set: &Set, state: &mut State) -> Result<(), SchemaError> {
         let graph = self.graph;
         let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
@@ -581,8 +598,9 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Appends the blank for a value to which the schemas in `set` apply: null if that is allowed,
-    /// and else an empty value. Returns whether the record's own version accepts that blank.
+    /// Appends the blank, which stands in for a hidden value to which the schemas in `set` apply:
+    /// null if that is allowed, and else an empty value. Returns whether the record's own version
+    /// accepts that blank, which a constraint such as `minLength` may prevent.
     fn put_empty(
         &mut self,
         set: &Set,
@@ -609,6 +627,7 @@ impl<'a> Compiler<'a> {
             }
             out.extend(Json::text(name).print(Fractions::Spelled).as_bytes());
             out.push(b':');
+            // The property's schemas, with all that they lead to by branches and `$ref`s.
             let starts = self.graph.property_schemas(set, name, self.work)?;
             let inner = self.graph.applying(starts, &self.own, self.work)?;
             is_valid &= self.put_empty(&inner, depth + 1, out)?;

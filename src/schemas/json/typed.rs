@@ -30,14 +30,16 @@ impl JsonSchema {
     /// Returns the type of the table column that holds values of the node `id`. A *meaning* is what
     /// a value stands for beyond its JSON type, such as a date or a decimal.
     fn shape_of(&self, id: Id, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {
-        // The values of an `enum` or a `const` are stored as JSON texts.
+        // The node has the values of an `enum` or a `const` as JSON texts, so a string begins with
+        // a quote.
         let is_text = |key: &String| key.starts_with('"') || key == "null";
         let meaning = if walk.has_meanings { self.nodes[self.follow(id)].meaning } else { None };
-        // A decimal is a number or base64, and a double would lose digits.
+        // A decimal is a number or base64, and a double would lose digits. So it is read as JSON.
         if let Some(decimal @ Meaning::Decimal(Some(_))) = meaning {
             return Ok(Shape::Meant(decimal, Shape::Json.into()));
         }
 
+        // `enter` gives a column of JSON texts if the node contains itself or lies too deep.
         let stored = walk.enter(self.follow(id), |walk| match self.kind(id) {
             Kind::Typed(typed) => self.typed_shape(typed, walk),
             Kind::Enum(keys) if keys.iter().all(is_text) => Ok(Shape::Scalar(Scalar::String)),
@@ -52,8 +54,8 @@ impl JsonSchema {
             _ => Ok(Shape::Json),
         })?;
 
-        // A `format` such as `date-time` describes a string. For a number it does not tell the
-        // unit.
+        // `Instant(1)` comes from a `format` such as `date-time`, which describes a string. For a
+        // number it does not tell the unit, so the meaning is dropped.
         let has_no_unit =
             meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
         Ok(walk.meant(if has_no_unit { None } else { meaning }, stored))
@@ -155,8 +157,9 @@ fn convert(shape: &Shape, json: Json, budget: &mut Budget) -> Result<Cell<'stati
     })
 }
 
-/// Converts an object to the cell of a struct. Undeclared properties go into its last member if
-/// that is for them, and are an error otherwise.
+/// Converts an object to the cell of a struct. If the schema allows undeclared properties, the
+/// struct has an extra last member (`is_other`), which takes them all as one JSON text. Otherwise
+/// they are an error. The declared members are sorted by name.
 fn object(
     members: &[Member],
     entries: Vec<(String, Json)>,

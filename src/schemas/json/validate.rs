@@ -80,9 +80,9 @@ impl Validator<'_> {
             ));
         }
 
-        // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has covered. While
-        // a node with such a keyword is being checked, it is a watcher, and `evaluated` records
-        // coverage.
+        // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has covered.
+        // `watchers` counts the nodes with such a keyword that are being checked. While there is
+        // one, the other keywords list in `evaluated` the properties and items that they cover.
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();
@@ -130,6 +130,9 @@ impl Validator<'_> {
     }
 
     /// Validates `value` against the keywords of one node, except for the `unevaluated…` ones.
+    ///
+    /// `demand` fails with the given message unless its condition holds. `passed` turns the result
+    /// of a nested check into a boolean, but passes on the error if a limit was reached.
     fn kind(&mut self, kind: &Kind, value: &Value) -> Checked {
         match kind {
             Kind::Ref(id) => self.check(*id, value),
@@ -147,6 +150,7 @@ impl Validator<'_> {
                 _ => self.scalar(typed, value),
             },
             Kind::Combined(criterion, branches) => self.combined(*criterion, branches, value),
+            // `check_apart` keeps what `not` looks at from counting as evaluated.
             Kind::Not(id) => demand(!passed(self.check_apart(*id, value))?, || {
                 "the value matches \"not\"".to_owned()
             }),
@@ -155,6 +159,7 @@ impl Validator<'_> {
                 let branch = if holds { then } else { otherwise };
                 branch.map_or(Ok(()), |id| self.check(id, value))
             }
+            // The remaining kinds, such as `enum`, contain no other schema.
             _ => self.leaf(kind, value),
         }
     }
@@ -341,6 +346,7 @@ impl Validator<'_> {
                 self.additional(object.rest.additional, position, Some(name), value)?;
             }
         }
+        // Last, the keywords about the presence and the names of properties, such as `required`.
         self.names(object, values)
     }
 

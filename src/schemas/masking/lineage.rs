@@ -212,7 +212,8 @@ impl<'a> Lineage<'a> {
             side.push(*record);
         }
 
-        // Types with the same simple name on both sides have only changed their namespace.
+        // Types with the same simple name on both sides have only changed their namespace. The others
+        // are collected, with the leaves (enum and fixed types) apart from the types with fields.
         let mut renamed_records: [Vec<usize>; 2] = Default::default();
         let mut renamed_leaves: [Vec<usize>; 2] = Default::default();
         for ((is_leaf, _), sides) in by_name {
@@ -277,6 +278,7 @@ fn join_versions<'a>(
     let mut by_name = HashMap::new();
     let mut by_subject = HashMap::new();
     for (outline, subject @ (format, _)) in outlines.iter().zip(subjects) {
+        // An outline counts its records from 0. `base` is the number of its first among all records.
         let base = lineage.members.len();
         let mut last = None;
         for record in &outline.0 {
@@ -297,6 +299,7 @@ fn join_versions<'a>(
             lineage.same_records.push((id, other));
         }
 
+        // `same_records` is a queue of pairs to join, and joining them may reveal further pairs.
         // One version at a time, so that each is compared with all before it.
         lineage.join_pending(work)?;
     }
@@ -314,7 +317,8 @@ pub(super) fn trace(
 ) -> Result<Traced, SchemaError> {
     let mut lineage = join_versions(outlines, subjects, work)?;
 
-    // Find the class of each type, and the classes that any version tags.
+    // Find the class of each type, and the classes that any version tags. A class is a number
+    // that a type shares with the same type in the other versions.
     let mut classes = Vec::new();
     let mut tagged_types = HashSet::new();
     let mut ids = 0..;
@@ -329,8 +333,9 @@ pub(super) fn trace(
         classes.push(outline_classes);
     }
 
-    // Find the sets of fields that any version tags. The fields are visited in the order in which
-    // they were numbered, so `all_fields.len()` is the number of the current one.
+    // Likewise, a set holds the same field in all versions. Find the sets that any version tags.
+    // The fields are visited in the order in which they were numbered, so `all_fields.len()` is the
+    // number of the current one.
     let mut tagged_sets = HashSet::new();
     let mut all_fields = Vec::new();
     for (version, outline) in outlines.iter().enumerate() {
@@ -338,6 +343,8 @@ pub(super) fn trace(
         for (owner, record) in outline.0.iter().enumerate() {
             for (index, field) in record.fields.iter().enumerate() {
                 let set = lineage.fields.find(all_fields.len());
+                // A field without names is only a helper of the outline, such as the list of a
+                // message's nested types, and does not take the tag of its record.
                 if field.is_tagged
                     || (is_tagged(owner) && !field.names.is_empty())
                     || field.holds.iter().any(|held| outline.0[*held].is_leaf && is_tagged(*held))

@@ -26,8 +26,9 @@ pub struct Listing {
 }
 
 impl Tagging {
-    /// Lists the hidden and the shown fields of one version, and the tag paths that match any of
-    /// them. `index` is the version's position among the sources, and `plan` its compiled plan.
+    /// Lists the hidden (`tagged`) and the shown (`clear`) fields of one version, and the tag paths,
+    /// such as `**.ssn`, that match any of them. `index` is the version's position among the
+    /// sources of `Tagging::new`, and `plan` its compiled plan.
     pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
         let outline = &self.outlines[index];
         let mut listing = Listing::default();
@@ -38,7 +39,8 @@ impl Tagging {
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
 
-        // Avro and Protobuf: move the shown fields out of `fields`, which keeps the hidden ones.
+        // Avro and Protobuf: take the fields that a record can have from the outline, which lists
+        // the version's types. Move the shown ones out of `fields`, which keeps the hidden ones.
         // For JSON the outline is empty.
         let mut fields = outline.reachable();
         let clear = fields
@@ -53,13 +55,15 @@ impl Tagging {
         let guesses = parts.filter(|part| !part.is_empty() && !part.contains(['$', '*'])).collect();
         match &plan.0 {
             Compiled::Avro(_) => {}
+            // These have no tag, but their bytes may be those of a tagged field of another message.
             Compiled::Protobuf(plan) => {
                 listing.ambiguous.extend(plan.ambiguous.iter().map(full_name))
             }
             Compiled::Json(plan) => listing = plan.list(None, &guesses, &mut work)?,
         }
 
-        // Match each path alone, to find those that hide at least one field.
+        // Match each path alone, to find those that hide at least one field. In Avro and Protobuf a
+        // path names a type and its field, and in JSON it leads from the record down to a property.
         for (subject, path) in &self.paths {
             let mut is_used = false;
             let as_type_path = Paths::new(&[path.trim_start_matches('.').to_owned()].into())?;

@@ -139,9 +139,9 @@ pub struct Tagging {
 impl Tagging {
     /// Finds the hidden fields in all versions of a subject.
     ///
-    /// `sources` has these versions, and those of the subjects that they refer to. `paths` has the
-    /// paths to which any version's metadata gives a hidden tag, each after its subject as in
-    /// [`Source::subject`].
+    /// `hidden` has the tags that the reader may not see. `sources` has the versions, and those of
+    /// the subjects that they refer to. `paths` has the paths to which any version's metadata gives
+    /// a hidden tag, each as a pair of its subject (named as in [`Source::subject`]) and the path.
     pub fn new(
         hidden: Hidden<'_>,
         sources: &[Source<'_>],
@@ -203,6 +203,9 @@ impl Tagging {
             graph.finish(Paths::new(&json_paths)?, &mut work)?;
         }
 
+        // A Protobuf record may have been written with another version than it names, so keep a list
+        // of the candidates. An empty subject stands for those that the topic's records are written
+        // with, as opposed to the subjects that they refer to.
         let protobuf_versions = sources.iter().enumerate().filter(|(index, source)| {
             source.format == Format::Protobuf && !outlines[*index].0.is_empty()
         });
@@ -211,9 +214,11 @@ impl Tagging {
         let paths = paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect();
         let has_hidden = graph.has_tags() || traced.places.iter().any(|places| !places.is_empty());
         Ok(Self {
+            // Each Protobuf message, with all its versions merged.
             catalog: Catalog::new(&outlines, &traced),
             files,
             paths,
+            // An estimate of the memory.
             has_hidden,
             bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
             outlines,
@@ -270,7 +275,9 @@ impl Tagging {
         let places = &self.traced.places[index];
         let mut work = Work::new();
         let approval = &self.approval;
-        // Each format takes its own part of the taggings in which one tag is not hidden.
+        // `self.without` has, for each tag with pseudonyms, the tagging as it would be if that tag
+        // were not hidden. A field that is shown there is hidden by that tag alone, and gets its
+        // pseudonyms. Each format takes the part of these taggings that it needs.
         let without = self.without.iter();
 
         let compiled = match source.parse()? {
@@ -279,6 +286,8 @@ impl Tagging {
                 Compiled::Avro(schema.plan(places, &without, approval, &mut work)?)
             }
             Parsed::Protobuf(schema) => {
+                // A producer may have been compiled with another version than the record names.
+                // `readings` tells which messages its bytes may then really be.
                 let without = Vec::from_iter(without.map(|tagging| tagging.readings(index)));
                 Compiled::Protobuf(schema.plan(
                     &self.readings(index),
@@ -374,7 +383,8 @@ impl Plan {
     ) -> Result<Outcome, &'static str> {
         let start = out.len();
         // Blanks and pseudonyms can be longer than the values that they replace, so a limit keeps a
-        // crafted record from growing without end.
+        // crafted record from growing without end: seven times its size, and a little for tiny
+        // records, or 64 KiB if there are pseudonyms.
         let spare = if scratch.pseudonyms.is_empty() { 64 } else { 64 << 10 };
         let output = Output {
             bytes: out,

@@ -62,7 +62,12 @@ fn set_bit(bits: &mut [u64], place: usize) {
 
 impl Paths {
     /// Compiles `paths` to bit vectors, in which each path has a bit for each of its parts and one
-    /// for its end.
+    /// for its end. A part is a literal byte, a `*` (`Name`) or a `**` (`Deep`). The vectors mark:
+    ///
+    /// * `start`: the places at which matching begins.
+    /// * `ends`: the place after each path, which means a match.
+    /// * `stars`: the places of `*` and `**`, and `deep` those of `**` only.
+    /// * `bytes`: for each of the 256 byte values in turn, the places that have it.
     pub(crate) fn new(paths: &BTreeSet<String>) -> Result<Self, SchemaError> {
         let places: usize = paths.iter().map(|path| path.len() + 1).sum();
         if places > BYTES_MAX {

@@ -32,6 +32,7 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
         let file = &files[path];
         file.imports.iter().chain(&file.public_imports).filter(|path| files.contains_key(*path))
     };
+    // For each file, the number of imports that lead to it.
     let mut importers: HashMap<&String, usize> = files.keys().map(|path| (path, 0)).collect();
     for path in files.keys().flat_map(|path| imported(path)) {
         *importers.entry(path).or_default() += 1;
@@ -58,7 +59,9 @@ fn imports(files: &HashMap<String, Arc<File>>) -> Result<()> {
     invalid(format!("the imports form a cycle, among these files: {}", in_cycle.join(", ")))
 }
 
-/// Checks the contents of a file or a message. `names` has the other names that are declared there.
+/// Checks the contents of a file or a message: no name may be declared twice, each extension must
+/// extend a message and have valid field types, and each nested message is checked in turn. `names`
+/// has the names that are declared there besides those of `messages` and `enums`.
 fn declarations(
     scope: Scope<'_>,
     mut names: Vec<String>,

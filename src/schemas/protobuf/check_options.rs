@@ -80,6 +80,7 @@ impl Check {
 
         let name = &field.name;
         let kind = scope.kind(&field.kind);
+        // A field with a `key` is a map, which is never packed.
         let can_be_packed =
             field.is_repeated() && scope.shape(field).key.is_none() && kind.can_be_packed();
         if word(&field.options, "packed") == Some("true") && !can_be_packed {
@@ -123,10 +124,12 @@ fn options<'a>(
             let Some(field) = declaration.extension() else { continue };
             (declaration.kind(&field.kind), field.is_repeated())
         } else {
-            // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on.
+            // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on. A column
+            // describes such a field. `column_named` also finds JSON names, which do not count here.
             let first = name.split('.').next().unwrap_or_default();
             let column = owner.declarations().0.table().column_named(first);
             match column.filter(|column| column.name == first) {
+                // Only some releases of `descriptor.proto` declare these options.
                 None if OTHER_RELEASES_OPTIONS.contains(&first) => continue,
                 None => {
                     return invalid(format!(
@@ -154,7 +157,8 @@ fn options<'a>(
     Ok(())
 }
 
-/// Returns a description of the values that `kind` takes, if `value` is not one of them.
+/// Returns a description of the values that `kind` takes, if `value` is not one of them. A `Word` is
+/// a literal without quotes: a number, a boolean or the name of a constant.
 fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
     let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
     let check_range = |min: i128, max: i128| {

@@ -38,14 +38,16 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
         comparer.report("PACKAGE_CHANGED", "#/", &problem);
     }
 
-    // Compare the file's own messages, and then the pairs of referenced types that their fields
-    // add.
+    // Compare the file's own messages, and then the pairs of referenced types that their fields add
+    // to `pairs`. The first entry stands for the files themselves. `current` is the index of the pair
+    // to which new findings belong.
     comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
     while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
         comparer.current += 1;
         comparer.message(pair, &format!("#/{}", local_name(pair.writer).replace('.', "/")));
     }
 
+    // The comparison stops early at this limit, so its findings would be incomplete.
     if comparer.work > WORK_MAX {
         let problem =
             "The schemas are too large to compare: make them smaller, or use the level NONE";
@@ -131,7 +133,7 @@ impl<'a> Comparer<'a> {
             }
         }
 
-        // Each kind of finding is reported once for each path.
+        // Each kind of finding is reported once for each path. The sort puts the causes first.
         self.findings.sort_by_key(|finding| finding.depends_on.is_some());
         let mut seen = HashSet::new();
         self.findings
@@ -145,7 +147,8 @@ impl<'a> Comparer<'a> {
             .collect()
     }
 
-    /// Compares the messages that two files or two messages declare. Enums may change freely.
+    /// Compares the messages that two files or two messages declare, paired by name. The reader must
+    /// have each message of the writer. Enums may change freely.
     fn nested(&mut self, scopes: Pair<Scope<'a>>, path: &str, declared: Pair<&'a [Arc<Message>]>) {
         self.work += FIELD_WORK * (declared.writer.len() + declared.reader.len());
         let mut reader_names: HashSet<&String> =
@@ -162,7 +165,8 @@ impl<'a> Comparer<'a> {
             let path = format!("{path}/{name}");
             if reader_names.contains(name) {
                 self.message(inner, &path);
-            // The entry of a map is declared only in a descriptor, and is not missed.
+            // A schema that was given as a binary descriptor also declares a message for the entries
+            // of each map. A text has no such message, so the reader need not have it.
             } else if inner.writer.map_entry().is_none() {
                 let problem = format!(
                     "The message at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both"
@@ -172,13 +176,15 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// Compares two messages: their oneofs, their fields by number, and their nested messages.
+    /// Compares two messages: their oneofs, their fields by number, and their nested messages. A
+    /// field may be added or removed, unless it is `required`.
     fn message(&mut self, scopes: Pair<Scope<'a>>, path: &str) {
         let (Some(writer), Some(reader)) = (scopes.writer.message(), scopes.reader.message())
         else {
             return;
         };
         self.work += FIELD_WORK * (1 + writer.fields.len() + reader.fields.len());
+        // The caller of the whole comparison sees that the limit is passed, and reports that.
         if self.work > WORK_MAX {
             return;
         }
@@ -307,6 +313,8 @@ impl<'a> Comparer<'a> {
                 );
             }
         } else if let (Kind::Message(from), Kind::Message(to)) = (writer.kind, reader.kind) {
+            // The second is not known yet: the pair is queued, and the finding holds only if that
+            // pair turns out to be incompatible. No pair is queued if it is compared elsewhere.
             // Two messages must have the same name, and must be compatible themselves.
             let types = Pair { writer: scopes.writer.at(from), reader: scopes.reader.at(to) };
             let has_group = fields.writer.group().is_some();
@@ -321,6 +329,7 @@ impl<'a> Comparer<'a> {
                 self.report_if(Some(pair), "FIELD_NAMED_TYPE_CHANGED", path, &problem);
             }
         } else if writer.written.text() != reader.written.text() {
+            // One of the types cannot be resolved, so only their names can be compared.
             self.report("FIELD_NAMED_TYPE_CHANGED", path, &other_type(NEW_NUMBER));
         }
     }

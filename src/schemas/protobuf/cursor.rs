@@ -141,6 +141,8 @@ impl<'a> Cursor<'a> {
             let start = self.position;
             self.position += 1;
             loop {
+                // An escape such as `\xff` stands for one raw byte. `\u` and plain letters stand for
+                // the bytes of their UTF-8.
                 let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
                 let letter = match self.letter() {
                     None => return Err(error_at(self.text, start, "the string is not closed")),
@@ -269,6 +271,7 @@ impl<'a> Cursor<'a> {
         let mut entries: Vec<(String, Literal)> = Vec::new();
         let mut places = HashMap::new();
         while !self.eat(close)? {
+            // Count the entry towards the parser's limit of elements.
             self.count()?;
             let key = self.key()?;
             // The colon is optional before a message or a list.

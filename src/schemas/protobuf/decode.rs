@@ -37,12 +37,14 @@ impl Decoder {
         Self { budget: Budget::for_payload(payload.len()), unknown: None }
     }
 
-    /// Decodes a message. `parts` are its occurrences in the payload, which are merged into one.
+    /// Decodes the message of the type `scope` to JSON. A message field may occur several times in
+    /// a payload, and Protobuf merges these occurrences: `parts` has them all.
     fn message(&mut self, scope: Scope<'_>, parts: &[Raw<'_>], depth: usize) -> Result<Value> {
         if depth >= VALUE_DEPTH_MAX {
             return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
         }
 
+        // The table has a column for each field of the message. A column with a `key` is a map.
         let table = scope.table();
         let mut object = Map::new();
         for (place, values) in self.group_by_column(table, parts)? {
@@ -67,8 +69,9 @@ impl Decoder {
         }
     }
 
-    /// Groups the wire values in `parts` by the index of their column in `table`. Fields that the
-    /// JSON always shows get an entry even without values. Unknown fields are skipped.
+    /// Groups the wire values in `parts`, the occurrences of one message, by their field: by the
+    /// index of its column in `table`. Fields that the JSON always shows get an entry even without
+    /// values. Unknown fields are skipped, and the number of the last is left in `self.unknown`.
     pub(super) fn group_by_column<'a>(
         &mut self,
         table: &Table,
@@ -158,6 +161,7 @@ impl Decoder {
             Kind::Enum(id) if scope.at(id).table().special == Some(Special::NullValue) => {
                 Value::Null
             }
+            // A number that the enum does not declare is shown as a number.
             Kind::Enum(id) => {
                 let number = raw.bits() as i32;
                 scope.at(id).constant_name(number).map_or(number.into(), Value::from)
@@ -171,7 +175,9 @@ impl Decoder {
         Ok(value)
     }
 
-    /// Decodes a `google.protobuf.Any`. Its value stays base64 if the schema does not have its type.
+    /// Turns a `google.protobuf.Any` into its JSON form. `fields` has it decoded as a plain message:
+    /// a type URL, and the packed message in base64. That message is decoded too, but stays base64
+    /// if the schema does not have its type.
     fn any(
         &mut self,
         scope: Scope<'_>,
@@ -194,7 +200,8 @@ impl Decoder {
             (Some(packed), Ok(bytes)) => self.message(packed, &[Raw::Bytes(&bytes)], depth + 1)?,
             _ => base64.into(),
         };
-        // The fields of an ordinary message stand beside `@type`. Anything else goes under `value`.
+        // The fields of an ordinary message stand beside `@type`. A well-known type with a special
+        // form, or the base64, goes under `value`.
         match value {
             Value::Object(members)
                 if packed.is_some_and(|packed| packed.table().special.is_none()) =>

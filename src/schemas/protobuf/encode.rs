@@ -31,7 +31,8 @@ fn expected<T>(wanted: &str, value: &Value) -> Result<T> {
     invalid(format!("expected {wanted}, but found {found:.100}"))
 }
 
-/// Encodes `value` as the message `scope`. Well-known types have their special forms in JSON.
+/// Encodes `value` as the message `scope`. Well-known types have special forms in JSON, such as a
+/// text for a `Timestamp`. Each such form is turned into the fields of its message.
 fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
     if depth >= VALUE_DEPTH_MAX {
         return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
@@ -46,6 +47,7 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
     };
 
     match (scope.table().special, value) {
+        // A message such as `Int32Value` stands for its one field, `name`.
         (Some(Special::Wrapper(name)), _) => fields(scope, vec![(name, value)], depth),
         (Some(Special::Value), _) => {
             let name = match value {
@@ -92,8 +94,9 @@ fn snake_case(path: &str) -> String {
     converted
 }
 
-/// Encodes a `google.protobuf.Any`. Its content stands beside `@type`, or for a well-known type in
-/// `value`. If the schema lacks the type, `value` is base64.
+/// Encodes a `google.protobuf.Any`, which packs a message with the URL of its type. The fields of
+/// that message stand beside `@type`, but the special form of a well-known type is in `value`. If
+/// the schema lacks the type, the object must have just `@type` and a `value` in base64.
 fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Vec<u8>> {
     let Some(url) = object.get("@type").and_then(Value::as_str) else {
         return invalid("an Any needs '@type' with the URL of its type");
@@ -122,6 +125,8 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
 
 /// Encodes the members of a JSON object in the order of their Protobuf field numbers.
 fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
+    // The table has a column for each field of the message. `chosen` has the member that was given
+    // for each oneof.
     let table = scope.table();
     let mut given = BTreeMap::new();
     let mut chosen = HashMap::new();
@@ -165,8 +170,8 @@ fn holds_null(scope: Scope<'_>, column: &Column) -> bool {
     !column.is_repeated && matches!(special, Some(Special::Value | Special::NullValue))
 }
 
-/// Appends a field with its number: a map's entries, a list's elements, or a single value. A zero
-/// is left out unless the field has presence.
+/// Appends the field that `column` describes, with its number: a map's entries, a list's elements,
+/// or a single value. A zero is left out unless the field has presence, as an `optional` one has.
 fn field(
     scope: Scope<'_>,
     column: &Column,
@@ -222,7 +227,8 @@ fn single<'a>(
             let declared = scope.at(id);
             let is_null = value.is_null() && declared.table().special == Some(Special::NullValue);
             let number = value.as_str().and_then(|name| declared.constant_number(name));
-            // A constant is given by its name or by its number.
+            // A constant is given by its name or by its number. The only constant of
+            // `google.protobuf.NullValue`, 0, may also be given as null.
             match number.or_else(|| whole(value)?.try_into().ok()).or(is_null.then_some(0)) {
                 Some(number) => Ok(Raw::int(number)),
                 None => expected(&format!("a constant of '{}'", declared.full_name()), value),
@@ -238,6 +244,7 @@ fn single<'a>(
 
 /// Converts `value` to the wire form of a scalar type. `buffer` holds decoded `bytes`.
 fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
+    // `whole` reads an integer from a JSON number or a string.
     let int32 = || i32::try_from(whole(value)?).ok();
     let int64 = || i64::try_from(whole(value)?).ok();
     let uint32 = || u32::try_from(whole(value)?).ok();

@@ -19,10 +19,11 @@ use super::{Reading, Result, invalid};
 
 const TYPE_GROUP: i32 = 10;
 
-/// Converts a serialized `FileDescriptorProto`.
+/// Converts a serialized `FileDescriptorProto`. `reading` says whether to read it as `protoc` does
+/// (`Exact`), or as Confluent's registry does (`Former`).
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
-    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the
-    // imports, 10 and 11 the public and the weak ones, and 12 the syntax.
+    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the imports,
+    // 10 and 11 the public and the weak ones, and 12 the syntax.
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -42,7 +43,7 @@ pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
         Ok(indexes.filter_map(|index| paths.get_mut(index)?.take()).collect())
     };
     let public_imports = take_paths(10)?;
-    // Confluent's registry drops weak imports. Otherwise they stay as ordinary ones.
+    // Confluent's registry drops weak imports. In an exact reading they stay as ordinary ones.
     if reading == Reading::Former {
         take_paths(11)?;
     }
@@ -96,7 +97,10 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
     Ok(name)
 }
 
-/// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading dot.
+/// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading
+/// dot. The numbers in the calls are those of the fields of `DescriptorProto` in `descriptor.proto`.
+/// Only the last argument of `reserved` and `range` is not: its 1 says that a range's end is
+/// exclusive.
 fn message(
     fields: &Fields<'_>,
     is_proto3: bool,
@@ -136,6 +140,7 @@ fn message(
     if let Some(field) = orphan {
         return invalid(format!("the oneof of the field '{}' does not exist", field.name));
     }
+    // Confluent's registry makes plain messages of groups, so only the exact reading restores them.
     if reading == Reading::Exact && !is_proto3 {
         let is_group = each(fields, 2, |part| Ok(part.int(5) == Some(TYPE_GROUP)))?;
         restore_groups(&mut message, &scope, &is_group);
@@ -145,10 +150,11 @@ fn message(
 
 /// Turns the fields for which `is_group` is set back into proto2 groups.
 ///
-/// A descriptor declares the body of a group as a nested message, and a text within the field.
-/// Moving it there shifts the message indexes of those behind it, by which records name them. So a
-/// body moves only if no such message follows. Other groups get the option with which editions mark
-/// a group.
+/// A descriptor declares the body of a group as a nested message, whereas a `.proto` text has the
+/// body within the field. Taking the body out of the nested messages would shift the message indexes
+/// of those behind it, and records name their message by these indexes. So a body moves into its
+/// field only if no message that a record could name follows it. The remaining groups stay message
+/// fields, and get the option with which editions mark a group.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let mut groups: Vec<&mut Field> = message
         .fields
@@ -157,6 +163,7 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
         .filter(|(_, is_group)| **is_group)
         .map(|(field, _)| field)
         .collect();
+    // Each group field by the full name of its type.
     let places: HashMap<String, usize> =
         groups.iter().enumerate().map(|(index, field)| (field.kind.text(), index)).collect();
 
@@ -187,8 +194,9 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
 /// Converts a field descriptor. Its default and its JSON name become options, as in a `.proto`
 /// text.
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
-    // The numbers are those of the fields of `FieldDescriptorProto`: 5 is the type, 6 its name, 7
-    // the default, 8 the options, 9 the oneof, 10 the JSON name, and 17 `proto3_optional`.
+    // The numbers are those of the fields of `FieldDescriptorProto`: 4 is the label, 5 the type, 6
+    // the type's name, 7 the default, 8 the options, 9 the oneof, 10 the JSON name, and 17
+    // `proto3_optional`.
     let kind = match fields.int(5).and_then(Scalar::from_type_number) {
         Some(scalar) => Type::Scalar(scalar),
         None => Type::Named(name(fields, 6)?),
@@ -198,6 +206,7 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
     if let Some(default) = fields.text(7)?
         && !is_proto3
     {
+        // A descriptor has a `bytes` default with C's escapes, so parse it as a string literal.
         let default = match kind {
             Type::Scalar(Scalar::Bytes) => {
                 Cursor::new(&format!("\"{default}\""), 0, Reading::Exact).string_value()?
@@ -228,6 +237,7 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
         kind,
         name: name(fields, 1)?,
         number: fields.int(3).unwrap_or(0),
+        // A negative index becomes one that no oneof has, which `message` then refuses.
         oneof: oneof.map(|index| usize::try_from(index).unwrap_or(usize::MAX)),
         options,
     })

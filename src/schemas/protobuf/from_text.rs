@@ -19,10 +19,12 @@ use super::tree::{
 use super::{Reading, Result, invalid};
 use crate::Strictness;
 
-/// Parses a `.proto` text. `protox-parse` gives the declarations as a descriptor, and the outline
-/// of the text gives back the options and strings, which are matched to them by their positions.
+/// Parses a `.proto` text. `protox-parse` would lose the spelling of options and strings, so these
+/// are first taken out into an *outline*, and it gets only the remaining skeleton. It gives the
+/// declarations as a descriptor, and each gets back its options and strings by its position.
 ///
-/// The numbers in paths are the field numbers of `descriptor.proto`.
+/// A *path* leads to an element of the descriptor, as in `SourceCodeInfo`: by a field number of
+/// `descriptor.proto`, then an index in that list, and so on. `step` appends such a pair.
 pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
     let outline = outline::read(text, strictness, reading)?;
     let mut parsed = protox_parse::parse("", &outline.skeleton).map_err(|error| {
@@ -35,6 +37,7 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
 
     let declared = if builder.is_proto3 { Syntax::Proto3 } else { Syntax::Proto2 };
     let mut file = File {
+        // The syntax is kept only if the text has a `syntax` statement, which is field 12.
         syntax: builder.span(&[12]).is_some().then_some(declared),
         package: parsed.package().to_owned(),
         options: take(&mut builder.outline.options),
@@ -48,7 +51,8 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
     }
     let mut take_path = |index: &i32| paths.get_mut(usize::try_from(*index).ok()?)?.take();
     file.public_imports = parsed.public_dependency.iter().filter_map(&mut take_path).collect();
-    // Drops weak imports when reading as Confluent's registry does. Otherwise they become ordinary imports.
+    // `Former` reads as Confluent's registry does, which drops weak imports. Otherwise they become
+    // ordinary imports.
     if reading == Reading::Former {
         for index in &parsed.weak_dependency {
             take_path(index);
@@ -56,6 +60,8 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
     }
     file.imports = paths.into_iter().flatten().collect();
 
+    // The parser lists the bodies of groups among the messages. A group in an `extend` takes its
+    // body out of `nested`, and the plain messages remain.
     let mut nested = builder.nested(&[], 4, &parsed.message_type)?;
     file.extends = builder.extends(&[], 7, &parsed.extension, &mut nested)?;
     file.messages = nested.declared.into_values().collect();
@@ -135,8 +141,12 @@ impl Builder {
         Ok(Nested { declared, map_entries: map_entries.into_iter() })
     }
 
-    /// Converts the message at `path`.
+    /// Converts the message at `path`, and adds the options that the outline has kept for it. A path
+    /// alternates field numbers of `descriptor.proto` and indexes, and the numbers in the calls below
+    /// are those of the fields of `DescriptorProto`.
     fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
+        // The nested messages include the bodies of groups and the entries of maps. The fields take
+        // these out again, and the plain messages remain.
         let mut nested = self.nested(path, 3, &parsed.nested_type)?;
         // A descriptor's ranges exclude their ends, and those of a text include them.
         let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
@@ -153,7 +163,8 @@ impl Builder {
         }
         message.messages = nested.declared.into_values().collect();
 
-        // The oneofs that stand for proto3's `optional` come last.
+        // The parser adds a oneof for each proto3 `optional` field, which the text does not have.
+        // These come last and no converted field uses them, so keep only those that are in use.
         let count = message
             .fields
             .iter()
@@ -180,7 +191,8 @@ impl Builder {
         Ok(Arc::new(message))
     }
 
-    /// Converts the field at `path`. A group takes its body out of `nested`, and a map its entry.
+    /// Converts the field at `path`. The parser declares the body of a group and the entry of a map
+    /// as nested messages, so such a field takes its message out of `nested`.
     fn field(
         &mut self,
         path: &[i32],
@@ -206,6 +218,7 @@ impl Builder {
         let name = parsed.name().to_owned();
         let Some(kind) = kind else { return invalid(format!("the field '{name}' has no type")) };
 
+        // The parser puts a proto3 `optional` field into a oneof that the text does not have.
         let oneof = if parsed.proto3_optional() { None } else { parsed.oneof_index };
         let has_label = oneof.is_none() && !matches!(kind, Type::Map(..));
         let label = Label::from_descriptor(parsed.label, self.is_proto3, parsed.proto3_optional());
@@ -275,7 +288,9 @@ impl Builder {
         Ok(extends)
     }
 
-    /// Converts the enums in the field `list` of the element at `path`.
+    /// Converts the enums that the file or message at `path` declares. `list` is the number of the
+    /// field of its descriptor that has them. In an enum's descriptor, field 2 has the constants and
+    /// field 4 the reserved ranges. Options come from the outline, as the parser never saw them.
     fn enums(
         &mut self,
         path: &[i32],
@@ -295,6 +310,7 @@ impl Builder {
                 });
             }
 
+            // Unlike a message's ranges, those of an enum include their ends in a descriptor too.
             let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end()));
             result.push(Arc::new(Enum {
                 name: parsed.name().to_owned(),
@@ -342,7 +358,8 @@ fn field_options(
             }
             ("json_name", _) | (_, Type::Scalar(Scalar::String)) => Literal::Text(text),
             (_, Type::Scalar(Scalar::Bytes)) => {
-                // Confluent's registry reads each character up to U+00FF as one byte.
+                // Confluent's registry, which `Former` imitates, reads each character up to U+00FF as
+                // one byte. `protoc` takes the text's UTF-8.
                 let bytes: Option<Vec<u8>> =
                     text.chars().map(|letter| u8::try_from(letter).ok()).collect();
                 match bytes {

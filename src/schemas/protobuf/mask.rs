@@ -108,8 +108,9 @@ impl ProtobufPlan {
         };
         run.message(layout, payload, 0)?;
 
-        // An unknown number shows that the record may be another message than its indexes say. Mask
-        // it again, without the fields that such a message may hide.
+        // A field number that the message has in no version shows that the record may be another
+        // message than its message indexes say. `suspects` are the numbers under which a message
+        // declared beside this one hides something, so mask the record again without them.
         if run.has_unknown_number && !outermost.suspects.is_empty() {
             run.out.bytes.truncate(start);
             run.drops_suspects = true;
@@ -150,7 +151,10 @@ struct Run<'a, 'o> {
 
 impl Run<'_, '_> {
     /// Appends the masked form of the message in `bytes`, by the layout with the index `layout`.
-    /// Adjacent fields that pass unchanged are copied in one piece.
+    ///
+    /// The layout has an action for each field number: `Copy` the field, `Enter` it to mask the
+    /// message within, `Hash` it to a pseudonym, or `Drop` it. Adjacent fields that pass unchanged
+    /// are copied in one piece.
     fn message(&mut self, layout: usize, bytes: &[u8], depth: usize) -> Result<(), Misfit> {
         if depth > VALUE_DEPTH_MAX {
             return Err(TOO_DEEP);
@@ -163,6 +167,8 @@ impl Run<'_, '_> {
         // `pending` begins at the first byte that is neither copied nor dropped.
         let mut input = Input(bytes);
         let mut pending = bytes;
+        // In a second pass, `run` has the outermost message drop the numbers under which another
+        // message, which the record may really be, hides something.
         let drops_suspects = self.drops_suspects && depth == 0;
         loop {
             let unread_before = input.0.len();
@@ -197,7 +203,8 @@ impl Run<'_, '_> {
                     write_varint(field_key + 1, self.out.bytes);
                 }
                 // The wire type is wrong, which no compatible change of a schema causes. So another
-                // message was written, and any of its numbers may hold a hidden value.
+                // message was written. If any message has a hidden field (`hides_any`), each number
+                // of this record may then hold a hidden value.
                 (Action::Copy { .. } | Action::Enter(_), _) if plan.hides_any => {
                     return Err("a field has another wire type than its schema");
                 }

@@ -86,7 +86,7 @@ pub(super) struct ProtobufSchema {
 
 impl ProtobufSchema {
     /// Parses a `.proto` text or a base64 descriptor, with its references. A new schema, which is
-    /// parsed strictly, also gets the checks of `check`.
+    /// parsed strictly, also gets the checks of `check`. `Reading::Exact` reads as `protoc` does.
     pub(super) fn parse(
         text: &str,
         references: &[Reference<'_>],
@@ -101,6 +101,7 @@ impl ProtobufSchema {
                 message: format!("in the reference '{name}': {error}"),
                 ..error
             };
+            // Skip a byte order mark.
             let text = text.strip_prefix('\u{feff}').unwrap_or(text);
             let file =
                 Arc::new(read(text, Strictness::Lenient, Reading::Exact).map_err(in_reference)?);
@@ -112,8 +113,9 @@ impl ProtobufSchema {
 
         let canonical = print::file(&file, Extensions::Keep);
         let is_descriptor = descriptor(text).is_some();
-        // Confluent's registry may read these texts differently, so the source is kept to read it
-        // that way.
+        // Confluent's registry reads descriptors, escaped or non-ASCII bytes and weak imports
+        // differently. If the text may have any of these, keep it, so that `former_text` can work out
+        // which text that registry would have stored.
         let may_differ =
             is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
         let source = may_differ.then(|| text.to_owned());

@@ -58,6 +58,7 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
         });
     }
 
+    // Each extension range gets a statement of its own, with the options of the one that it was in.
     let mut extension_ranges = Vec::new();
     for statement in &declared.extension_ranges {
         for range in &statement.ranges {
@@ -193,7 +194,8 @@ pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
             continue;
         };
 
-        // `(a).b.c = 1` becomes `(a) = { b: { c: 1 } }`.
+        // `(a).b.c = 1` becomes `(a) = { b: { c: 1 } }`. Within braces, the name of an extension
+        // stands in square brackets and not in parentheses.
         let nest = |value: Literal, part: &String| {
             Literal::Map(vec![(part.replace('(', "[").replace(')', "]"), value)])
         };
@@ -218,7 +220,9 @@ fn extension(name: String, value: Literal) -> Setting {
     Setting { name, is_extension: true, path: Vec::new(), value }
 }
 
-/// Merges the values of a field that is not repeated: messages key by key, and otherwise the last one wins.
+/// Merges the `values` that several statements give to one option, or to one of its fields, which
+/// has the type `kind` and is not repeated. Messages (`Literal::Map`) are merged key by key. Of any
+/// other values the last one wins.
 fn merge_single(scope: Scope<'_>, kind: Kind, mut values: Vec<Literal>) -> Literal {
     if values.len() == 1 || !values.iter().all(|value| matches!(value, Literal::Map(_))) {
         return values.pop().unwrap_or(Literal::Map(Vec::new()));
@@ -233,6 +237,7 @@ fn merge_single(scope: Scope<'_>, kind: Kind, mut values: Vec<Literal>) -> Liter
 
     let mut merged = Vec::new();
     for (key, values) in by_key {
+        // The declaration of the field that the key names.
         let column = match kind {
             Kind::Message(id) => scope.at(id).table().column_named(&key),
             _ => None,

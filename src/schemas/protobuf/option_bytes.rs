@@ -54,6 +54,8 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
         return Ok(options);
     }
 
+    // `message` is the type of the options, such as `FieldOptions`. `meta` is the name of Confluent's
+    // extension of that type, if it has one. That extension has the field number `META`.
     let (message, meta) = owner.declarations();
     for (name, value) in read_entries(message, bytes)? {
         for element in value.elements() {
@@ -96,14 +98,15 @@ fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal
     Ok(entries)
 }
 
-/// Decodes one value of an option's field; `None` if it has no form as a literal.
+/// Decodes one value of a field of the options message `message`, which `column` describes. Returns
+/// `None` if it has no form as a literal, as an unknown constant of an enum has none.
 fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
-    // The entry of a map has its key as field 1 and its value as field 2.
+    // A column with a key is a map. Its entry has the key as field 1 and the value as field 2.
     if column.key.is_some() {
         let fields = Fields::read(raw.bytes())?;
         let key = fields.text(1)?.unwrap_or_default();
         let value = fields.text(2)?.unwrap_or_default();
-        // Confluent's registry prints the two parameters of decimals the other way round.
+        // For the two parameters of a decimal, Confluent's registry prints the value before the key.
         let is_reversed = key == "precision" || key == "scale";
         let mut entry = vec![
             ("key".to_owned(), Literal::Text(key)),
@@ -161,6 +164,7 @@ fn write_message(message: Scope<'_>, value: &Literal) -> Vec<u8> {
 /// fields, and values that do not fit their field, are left out.
 fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8>) {
     let Some(column) = message.table().column_named(name) else { return };
+    // Confluent's registry does not know these options, and so would leave them out.
     if UNKNOWN_TO_CONFLUENT.contains(&name) {
         return;
     }
@@ -168,6 +172,7 @@ fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8
     for value in value.elements() {
         let mut bytes = Vec::new();
         let raw = match (column.kind, value.as_str()) {
+            // A column with a key is a map, and each element is one of its entries.
             _ if column.key.is_some() => {
                 for (number, part) in [(1, "key"), (2, "value")] {
                     let text = value.get(part).and_then(Literal::as_str).unwrap_or_default();

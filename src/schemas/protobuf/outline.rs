@@ -41,9 +41,11 @@ pub(super) struct Statement {
 }
 
 /// Splits `text` into a skeleton for `protox-parse`, and the options and strings of each statement.
-/// For a stored schema it also repairs what other registries accept: empty oneofs, and `optional`
-/// within a oneof.
+/// The skeleton has the remaining words and signs at their original offsets. For a stored schema,
+/// which is read leniently, this also repairs what other registries accept: empty oneofs, and
+/// `optional` within a oneof.
 pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<Outline> {
+    // A stored schema may have twice as many declarations and values, since normalizing adds some.
     let elements_max =
         if strictness == Strictness::Strict { ELEMENTS_MAX } else { 2 * ELEMENTS_MAX };
     let mut reader = Reader {
@@ -56,11 +58,13 @@ pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Resu
     let is_lenient = strictness == Strictness::Lenient;
     while let Some(byte) = reader.cursor.peek()? {
         let start = reader.cursor.position;
+        // Count the statement towards that limit.
         reader.cursor.count()?;
         if byte == b'}' && is_lenient && reader.drop_empty_oneof() {
             continue;
         }
         if byte == b';' || byte == b'}' {
+            // Copy the sign into the skeleton. `blocks` has the statements whose braces are open.
             reader.keep_sign();
             if byte == b'}' {
                 reader.blocks.pop();
@@ -152,7 +156,8 @@ impl Reader<'_> {
             is_oneof: keyword == "oneof",
             ..Statement::default()
         };
-        // `bytes` is the size of the declaration since its last comma.
+        // `bytes` is the size of the declaration since its last comma. Each item of a list, such as
+        // the ranges of `reserved`, has the size limit for itself, and counts as an element.
         let mut bytes = 0;
         let mut commas = 0;
         let mut may_have_options = false;

@@ -46,6 +46,8 @@ pub(super) fn former(file: &File) -> String {
 }
 
 /// Prints a whole file, with its parts in the order in which Confluent's registry prints them.
+/// `section` prints a line break and then a list of items, at the given level of indentation.
+/// `shown` leaves out custom options other than Confluent's if `extensions` is `Ignore`.
 fn print_file(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     let mut printer = Printer { out: String::new(), depth: 0, extensions, spelling };
     if let Some(syntax) = file.syntax {
@@ -151,7 +153,8 @@ impl Printer {
     }
 
     /// Prints the braces of a message or a group with their content. Plain fields come before the
-    /// oneofs, and groups after them.
+    /// oneofs, and groups after them, as in Confluent's registry. `section(1, …)` prints a line break
+    /// and then the items one level deeper, or nothing if there are none.
     fn body(&mut self, message: &Message) {
         let fields_outside_oneofs = |is_group: bool| {
             let fields = message.fields.iter().filter(|field| field.oneof.is_none());
@@ -228,6 +231,7 @@ impl Printer {
         let Enum { name, options, reserved, constants } = declared;
         let mut constants: Vec<_> = constants.iter().collect();
         if self.spelling == Spelling::ZeroFirst {
+            // Normalizing sorts by number, but `protoc` demands that a proto3 enum begins with 0.
             // The sort is stable, so it only moves the constants with the number 0 to the front.
             constants.sort_by_key(|constant| constant.number != 0);
         }

@@ -59,13 +59,15 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     /// Merges the versions of each message into its class, and finds the classes that have a hidden
-    /// field at any depth.
+    /// field at any depth. `outlines` has the types of each version, and `traced` their classes and
+    /// the places of their hidden fields.
     pub(crate) fn new(outlines: &[Outline], traced: &Traced) -> Self {
         let mut by_class = HashMap::<usize, Class>::new();
         let mut to_mark = Vec::new();
         let has_hidden = traced.places.iter().any(|places| !places.is_empty());
         for ((outline, classes), places) in outlines.iter().zip(&traced.classes).zip(&traced.places)
         {
+            // A record of an outline is a named type, and a leaf is an enum, which has no fields.
             for (owner, record) in
                 outline.0.iter().enumerate().filter(|(_, record)| !record.is_leaf)
             {
@@ -86,6 +88,7 @@ impl Catalog {
                     if usage.is_hidden {
                         to_mark.push(class);
                     }
+                    // If the field's type is a message, note this class as one that contains it.
                     if let Some(held) = field.holds.first().map(|held| classes[*held])
                         && usage.held.insert(held)
                     {
@@ -211,6 +214,10 @@ impl Readings<'_> {
 
     /// Builds the tree of all lists of message indexes that a record of this version may have,
     /// breadth first. The first position is the empty list, which stands for the file.
+    ///
+    /// The *peers* are the versions with which the record's producer may have been compiled. The
+    /// *suspects* of a position are the field numbers that masking drops if a record shows that its
+    /// generated code is not registered.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         // The last entry of an outline stands for the file.
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);

@@ -13,6 +13,8 @@ use crate::sample::Budget;
 /// if it has no sample within the limits.
 pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option<Value> {
     let table = scope.table();
+    // The budget counts values and levels. Past a first limit, optional parts are left out, so that a
+    // recursive message ends. Past a second limit, the sample is given up.
     let has_optional_parts = budget.spend(depth)?;
 
     let mut fields = Map::new();
@@ -28,6 +30,7 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
         let element = match column.kind {
             Kind::Scalar(kind) => scalar(kind),
             Kind::Enum(id) => json!(scope.at(id).enumeration()?.constants.first()?.name),
+            // A well-known type has a special form in JSON. Only two of these get a real sample.
             Kind::Message(id) => match scope.at(id).table().special {
                 None => message(scope.at(id), depth + 1, budget)?,
                 Some(Special::Timestamp) => json!("1970-01-01T00:00:00Z"),
@@ -36,6 +39,7 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
             },
             Kind::Unknown => Value::Null,
         };
+        // A column with a key is a map, and JSON has its keys as strings.
         let value = match column.key {
             _ if element.is_null() => element,
             Some(Scalar::String) => json!({"key": element}),

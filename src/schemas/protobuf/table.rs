@@ -69,7 +69,8 @@ impl Special {
 }
 
 impl Table {
-    /// Indexes the constants or the fields of the type `scope`.
+    /// Indexes the constants or the fields of the type `scope`. Each field gets a *column*, which
+    /// has its resolved type and how it is encoded.
     pub(super) fn new(scope: Scope<'_>) -> Self {
         let mut table = Self { special: Special::from_name(&scope.full_name()), ..Self::default() };
 
@@ -81,6 +82,7 @@ impl Table {
         }
 
         let (Some(message), Some(file)) = (scope.message(), scope.file()) else { return table };
+        // A file with an edition can ask that its message fields are written as groups.
         let has_groups = is_delimited(&file.options).unwrap_or(false);
         for (place, field) in message.fields.iter().enumerate() {
             let column = Column::new(scope, file, field, has_groups);
@@ -88,6 +90,7 @@ impl Table {
             // A field is found by both its names. A JSON name wins over another field's plain name.
             table.by_name.entry(column.name.clone()).or_insert(place);
             table.by_name.insert(column.json_name.clone(), place);
+            // A field without presence cannot tell absent from zero, so JSON always shows it.
             if !column.has_presence {
                 table.always_shown.push(place);
             }

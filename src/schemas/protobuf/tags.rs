@@ -79,8 +79,10 @@ impl<'a> Messages<'a> {
         self.declared(package, &file.messages)
     }
 
-    /// Returns the full name of the node `index`, its fields, and the indexes of the messages
-    /// declared within it. Nodes that are met for the first time are numbered, to be visited later.
+    /// Returns the full name of the node `index`, its fields (*slots*), and the indexes of the
+    /// messages declared within it. A node is a message, or the entry type of one of its maps, which
+    /// is known by the index of that map field. Nodes that are met for the first time are numbered,
+    /// to be visited later.
     fn visit(&mut self, index: usize) -> (String, Vec<Slot<'a>>, Vec<usize>) {
         let (id, map_field) = self.nodes.values[index];
         let scope = self.root.at(id);
@@ -89,6 +91,7 @@ impl<'a> Messages<'a> {
         let mut slots = Vec::new();
         let mut add_slot = |messages: &mut Self, name, number, written: &Type, options, column| {
             let kind = scope.kind(written);
+            // The node that a value of this field is, if it is a message or a map.
             let holds = match (written, kind) {
                 (Type::Map(..), _) => Some(messages.nodes.number((id, Some(slots.len())))),
                 (_, Kind::Message(inner)) => Some(messages.nodes.number((inner, None))),
@@ -180,6 +183,8 @@ impl ProtobufSchema {
                 }
             });
 
+            // A descriptor declares a nested message for each map and each group, and a producer may
+            // count these in its message indexes.
             let declared_fields = message.into_iter().flat_map(|message| &message.fields);
             let implied = declared_fields
                 .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
@@ -212,11 +217,14 @@ impl ProtobufSchema {
         Outline(records)
     }
 
-    /// Compiles the plan that masks the records of this schema. It has a layout for each message,
-    /// and more for a message that occurs with different rivals or approved fields.
+    /// Compiles the plan that masks the records of this schema. A *layout* has the action for each
+    /// field of a message. There is one for each message, and more for a message that occurs with
+    /// different rivals or approved fields. A *state* is such a combination, and has the same index
+    /// as its layout.
     ///
-    /// `approval` is the topic's list of the fields that may be shown. `without` has, for each tag with
-    /// pseudonyms, the readings as they would be if that tag were not hidden.
+    /// `readings` knows the hidden fields and the rivals in all versions. `approval` is the topic's
+    /// list of the fields that may be shown. `without` has, for each tag with pseudonyms, the
+    /// readings as they would be if that tag were not hidden.
     pub(crate) fn plan(
         &self,
         readings: &Readings<'_>,
@@ -234,9 +242,10 @@ impl ProtobufSchema {
             |message| State { message, rivals: Classes::new(), approval: Approval::All };
         let mut states = Numbered::new((0..messages.len()).map(plain_state).collect());
 
-        // A record's prefix names its message by a list of indexes. Each possible list gets a
-        // layout. The first position is the empty list: it stands for the file, and its layout is
-        // only a filler.
+        // A record's prefix names its message by a list of indexes. Each possible list, a position,
+        // gets a layout. The first position is the empty list: it stands for the file, and its layout
+        // is only a filler. The suspects are the numbers that `mask` drops as well if the record has a
+        // field number that no version knows.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let mut positions = Vec::new();
         for (index, position) in readings.positions(work)?.into_iter().enumerate() {
@@ -253,7 +262,9 @@ impl ProtobufSchema {
             positions.push((layout, position.nested));
         }
 
-        // Compiling a layout may add the states of the messages that its fields hold.
+        // Compiling a layout may add the states of the messages that its fields hold. `ambiguous`
+        // collects the fields that are hidden though they have no tag, for the report to the user.
+        // `bytes` estimates the plan's memory.
         let mut layouts = Vec::new();
         let mut ambiguous = BTreeSet::new();
         let mut bytes = 48 * positions.len();
@@ -272,13 +283,15 @@ impl ProtobufSchema {
             for (field, slot) in slots.iter().enumerate() {
                 let field_action = action(name, slot, &state, readings, without, &mut states);
                 layout.has_hidden |= matches!(field_action, None | Some(Action::Hash(..)));
+                // No action means that the field is hidden, and gets no pseudonym.
                 if field_action.is_none() {
                     let is_tagged =
                         readings.traced.places[readings.version].contains(&(index, field));
                     if !is_tagged {
                         ambiguous.insert((index, field));
                     }
-                    // A parser would refuse the message without a required field.
+                    // A parser would refuse the message without a required field, so prepare an empty
+                    // value for it, which `mask` appends.
                     if let Some(column) = slot.column
                         && scope.table().required.binary_search(&field).is_ok()
                     {
@@ -297,6 +310,7 @@ impl ProtobufSchema {
             layouts.push(layout);
         }
 
+        // A message that contains one with a hidden field, at any depth, has a hidden field too.
         spread_hidden(&mut layouts);
         let hides_any = *approval != Approval::All
             || readings.traced.places.iter().any(|places| !places.is_empty());
@@ -305,9 +319,10 @@ impl ProtobufSchema {
     }
 }
 
-/// Decides what happens to the field `slot` of the message named `owner`. Returns `None` if the
-/// field is hidden and gets no pseudonym. For a field that holds a message, adds that message's
-/// state to `states`.
+/// Decides what happens to the field `slot` of the message named `owner`: it is copied, entered as a
+/// nested message, or replaced by a pseudonym. Returns `None` if the field is hidden and gets no
+/// pseudonym. `state` has the message's rivals, and its part of the topic's list of approved fields.
+/// For a field that holds a message, adds that message's state to `states`.
 fn action(
     owner: &str,
     slot: &Slot<'_>,
@@ -329,8 +344,8 @@ fn action(
     } else {
         approval.for_field(slot.name)
     };
-    // Hide a field that the list does not approve. An `Any` may hold any message, so it needs the
-    // approval of everything within it.
+    // Hide a field that the list does not approve. A field that holds a message need only lead to a
+    // listed field. An `Any` may hold any message, so it needs the approval of everything within it.
     if field_approval.is_empty()
         || (slot.holds.is_none() && !field_approval.is_listed())
         || (owner == ANY && *approval != Approval::All)
@@ -349,6 +364,8 @@ fn action(
                 approval: field_approval,
             })))
         }
+        // No message here, but another version or a rival may have one with hidden fields under this
+        // number. Then `copy` hides the field if its wire type could be that of a message.
         (Some(held), None, _) => copy(slot, !held.is_empty()),
         // A hidden scalar gets the pseudonyms of the first tag without which it would be shown.
         (None, None, Kind::Scalar(kind)) => {

@@ -63,6 +63,7 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let scope = schema.package();
     let writer = Writer {
         is_proto3: file.is_proto3(),
+        // A file with an edition can ask that its message fields are written as groups.
         has_groups: is_delimited(&file.options).unwrap_or(false),
     };
 
@@ -71,7 +72,8 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
         out.text(2, &file.package);
     }
 
-    // Omits imports without a reference: a client would fail on them, and they can only have declared options.
+    // Omit an import that the schema has no reference for: a client would fail to find that file.
+    // The schema's types resolve without it, so it can have declared only custom options.
     let imports = file
         .imports
         .iter()
@@ -86,6 +88,7 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
         }
     }
 
+    // The body of a group in an `extend` is declared as a message too.
     for message in
         file.messages.iter().chain(extension_fields(&file.extends).filter_map(Field::group))
     {
@@ -119,7 +122,8 @@ struct Writer {
 impl Writer {
     /// Encodes a message as a `DescriptorProto`. The numbers are those of its fields: 2 is a field,
     /// 3 a nested message, 4 an enum, 5 an extension range, 6 an extension, 7 the options, 8 a
-    /// oneof, and 9 a reserved range.
+    /// oneof, and 9 a reserved range. The 1 given to `range` and `reserved` makes a range's end
+    /// exclusive, as a message's descriptor has it.
     fn message(self, scope: Scope<'_>, message: &Message) -> Out {
         let mut out = Out::named(&message.name);
         let mut oneofs = Vec::new();
@@ -151,6 +155,7 @@ impl Writer {
             }
             let mut encoded = self.field(scope, field);
             if let Some(index) = oneof {
+                // Field 9 of a field's descriptor is the index of its oneof.
                 encoded.int(9, index as i32);
             }
             out.message(2, &encoded);
@@ -214,6 +219,7 @@ impl Writer {
             (_, Kind::Scalar(scalar)) => (scalar as i32, None),
             (_, Kind::Enum(id)) => (TYPE_ENUM, Some(full_name(id))),
             (Type::Group(_), Kind::Message(id)) => (TYPE_GROUP, Some(full_name(id))),
+            // An edition marks a group by an option on a plain message field.
             (_, Kind::Message(id)) if self.is_group(scope, field) => {
                 (TYPE_GROUP, Some(full_name(id)))
             }

@@ -41,12 +41,13 @@ fn shape_of(scope: Scope<'_>, kind: Kind, walk: &mut Walk<Kind>) -> Result<Shape
     })
 }
 
-/// Returns the shape of a message: a struct of its fields, or a scalar or JSON for a well-known
-/// type.
+/// Returns the shape of a message, which is the type of the table column that holds it: a struct of
+/// its fields, or a scalar or JSON for a well-known type.
 fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
     let table = scope.table();
     match (table.special, table.columns.as_slice()) {
         (Some(Special::Timestamp), _) => return Ok(Shape::Scalar(Scalar::Instant)),
+        // A wrapper such as `Int32Value` has the type of its one field.
         (Some(Special::Wrapper("value")), [Column { kind: Kind::Scalar(declared), .. }]) => {
             return Ok(Shape::Scalar(scalar(*declared)));
         }
@@ -54,6 +55,7 @@ fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
         _ => {}
     }
 
+    // Here a `Column` describes a field of the message, and one with a `key` is a map.
     let fields = scope.message().into_iter().flat_map(|message| &message.fields);
     let members = table.columns.iter().zip(fields).map(|(column, field)| {
         // Apply what the value stands for, such as a date or a decimal, to its stored type.
@@ -137,8 +139,9 @@ fn single(declared: Declared, raw: Raw<'_>) -> Result<Cell<'_>> {
 }
 
 impl Decoder {
-    /// Decodes one value of the type `kind`, from its occurrences in the payload, to a cell of
-    /// `shape`.
+    /// Decodes one value of the type `kind` to a cell of a table, whose column has the type `shape`.
+    /// `values` are the field's occurrences in the payload: the last counts for a scalar, those of a
+    /// message are merged, and with none the value is zero.
     fn cell<'a>(
         &mut self,
         scope: Scope<'a>,
@@ -159,6 +162,7 @@ impl Decoder {
                     None => Cell::text(number),
                 })
             }
+            // Only a `Timestamp` and the wrappers such as `Int32Value` are messages with a scalar shape.
             (Kind::Message(id), Shape::Scalar(_)) => self.well_known(scope.at(id), values),
             (Kind::Message(id), Shape::Struct(members)) => {
                 let table = scope.at(id).table();

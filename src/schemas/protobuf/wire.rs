@@ -134,6 +134,7 @@ impl<'a> Input<'a> {
         // groups.
         let mut open_groups = vec![number];
         loop {
+            // The length of the content, should the next tag end the group.
             let length = start.len() - self.0.len();
             match self.tag()? {
                 (_, GROUP_START) if open_groups.len() >= VALUE_DEPTH_MAX => {

@@ -79,8 +79,9 @@ impl Meaning {
         }
     }
 
-    /// Converts `cell`, which has the shape `stored`, to the value for the column. Returns `None`
-    /// if it is not a valid value of this meaning, or out of the column's range.
+    /// Converts `cell` from the type `stored`, which the record has, to what it stands for: a date
+    /// from a text, for example. Returns `None` if it is not a valid value of this meaning, or out of
+    /// the column's range.
     pub(super) fn convert(self, stored: &Shape, cell: &Cell<'_>) -> Option<Cell<'static>> {
         use Cell::{Bytes, Items, Long, Null};
 
@@ -89,18 +90,21 @@ impl Meaning {
         let number = match (self, cell) {
             (Self::Base64, Bytes(text)) => return Some(Bytes(STANDARD.decode(text).ok()?.into())),
             (_, Null) => return Some(Null),
-            // A mask leaves an empty text, and so does Protobuf for a missing one.
+            // An empty text means no value: masking leaves one for a hidden field, and so does
+            // Protobuf for a missing one.
             (_, Bytes(text))
                 if text.is_empty() || (**text == *b"\"\"" && *stored == Shape::Json) =>
             {
                 return Some(Null);
             }
+            // Without a fixed scale, no column of numbers holds all values, so it becomes a text.
             (Self::Decimal(None), _) => return Some(Cell::text(decimal(stored, cell, 0)?)),
             (Self::Decimal(Some(scale)), _) => {
                 let digits = decimal(stored, cell, scale)?.unscaled(scale)?;
                 return has_room(digits, DIGITS_MAX).then_some(Cell::Decimal(digits));
             }
             (Self::Date, Long(days)) => *days,
+            // `unit` is the number of microseconds in one stored unit.
             (Self::Time(unit) | Self::Instant(unit) | Self::LocalTime(unit), Long(count)) => {
                 count.checked_mul(unit)?
             }

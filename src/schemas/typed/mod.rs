@@ -86,6 +86,7 @@ impl Shape {
     /// first such value sets `flaw` to a message, which calls it `name`.
     fn convert(&self, name: &str, cell: &mut Cell<'_>, flaw: &mut Option<String>) {
         match (self, cell) {
+            // `Meant` marks a value that has a meaning beyond its stored type.
             (Self::Meant(meaning, stored), cell) => {
                 *cell = meaning.convert(stored, cell).unwrap_or_else(|| {
                     flaw.get_or_insert_with(|| {
