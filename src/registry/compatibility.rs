@@ -15,15 +15,16 @@ const RESERVED: &str = "confluent:reserved";
 /// The most characters of an old schema that a message quotes.
 const QUOTED_MAX: usize = 10 * 1024;
 
-/// Returns the reasons why `draft` is incompatible with the versions `earlier`, which are oldest
-/// first. The list is empty if it is compatible. Versions are compared from the newest back, and
-/// only the first that is incompatible is reported.
+/// Returns the reasons why `draft`, the schema that a request has sent, is incompatible with the
+/// versions `earlier`, which are oldest first. The list is empty if it is compatible. Versions are
+/// compared from the newest back, and only the first that is incompatible is reported.
 pub(super) fn objections(
     scope: Scope<'_>,
     settings: &Settings,
     draft: &Draft,
     earlier: &[&Arc<Version>],
 ) -> Result<Vec<String>, Fault> {
+    // `validateFields` adds checks of the fields, and of the field names that a subject has reserved.
     let validates_fields = settings.flag("validateFields") == Some(true);
     let mut reasons = Vec::new();
     if validates_fields {
@@ -59,8 +60,9 @@ pub(super) fn objections(
     Ok(reasons)
 }
 
-/// Returns the incompatibilities between `draft` and one stored version, in the directions that the
-/// compatibility level asks for. If there are any, the version's number and text follow them.
+/// Returns the incompatibilities between `draft`, the new schema, and one stored version, in the
+/// directions that the compatibility level asks for. If there are any, the list ends with two more
+/// entries: the version's number and its text.
 fn compare(
     scope: Scope<'_>,
     settings: &Settings,

@@ -21,7 +21,8 @@ fn list<'a>(fields: impl IntoIterator<Item = &'a String>) -> String {
 }
 
 /// Returns the reason why the version `after` may show data that the version `before` it masks, or
-/// `None` if there is none.
+/// `None` if there is none. A listing has the full names of a version's masked fields in `tagged`,
+/// and those of the others in `clear`.
 ///
 /// A masked field that is dropped while a clear field with another name is added is only a
 /// suspicion: the schemas cannot tell a renaming from a removal beside an addition. So that is

@@ -104,7 +104,12 @@ impl MeaningCache<'_> {
     /// Finds the plans for the schema id of `frame` under the topic's subjects, caches them, and
     /// returns their index in `meanings`. `bytes` is the header or the data that begins with the
     /// id. An id that these subjects lack is cached too, with the reason.
+    ///
+    /// A `Meaning` is the cache entry for all data that begin with its `prefix`. `is_missed` says
+    /// that a newer state of the registry might have the id. `foreign` is set only for an id that
+    /// the topic's subjects lack, and later gets the plans of the other subjects that have it.
     fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
+        // The side is the topic's keys or its values, and knows the subjects for them.
         let side = self.side;
         let meaning = match side.version(frame) {
             Ok((prefix, version)) => Meaning {
@@ -271,9 +276,11 @@ impl<'a> Masker<'a> {
     pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
         let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
         let index = self.values.position(&frame, header.unwrap_or(data));
+        // `own` has the plans under the topic's subjects, or the reason why there are none.
         let mut plans = match &self.values.meanings[index].own {
             Ok(plans) => plans.as_slice(),
             Err(unusable) => {
+                // Note whether a newer state of the registry might have the id.
                 self.has_missed |= self.values.meanings[index].is_missed;
                 return match unusable.clone() {
                     Unusable::Never(why) => self.empty(&why),
@@ -295,7 +302,8 @@ impl<'a> Masker<'a> {
             Err(why) => return self.empty(why),
         };
 
-        // The other plans that the data fit must agree, and so must an id in front of the data.
+        // The other plans that the data fit must give the same result. With the id in a header, the
+        // data may begin with another id, whose plans must give that result too.
         if header.is_some() || !plans.is_empty() {
             let served = if is_changed { &out[start..] } else { data };
             if plans.iter().any(|plan| self.runner.conflicts(plan, &frame, data, served))
@@ -326,8 +334,9 @@ impl<'a> Masker<'a> {
     }
 
     /// Returns whether an `earlier` header with a schema id would mask `data` differently from
-    /// `served`, the result for the `last` header. The value must then be emptied. An application
-    /// that forwards headers may add the old ones before or after its serializer's.
+    /// `served`, the result for the `last` header. The value must then be emptied. A record can have
+    /// several such headers, and any may be the right one: an application that forwards headers may
+    /// add the old ones before or after the one from its serializer.
     pub fn header_conflicts(
         &mut self,
         earlier: &[u8],
@@ -352,7 +361,7 @@ impl<'a> Masker<'a> {
         let mut plans = meaning.own.iter().flatten().filter(may_differ);
         let conflicts = plans.any(|plan| self.runner.conflicts(plan, &first, data, served));
         if conflicts {
-            // Called only for its side effects: the caller empties the value.
+            // This call only notes the reason in `problem`. The caller empties the value.
             self.empty(AMBIGUOUS);
         }
         conflicts
@@ -372,8 +381,15 @@ impl<'a> Masker<'a> {
     /// [`Self::doubt`], the key cannot be judged yet, and the reader must wait. `header` is the
     /// value of the last header with the schema id of the key.
     ///
-    /// A key without a usable schema id is hidden if the topic's subject for keys has a hidden
-    /// field.
+    /// A key is never rewritten, so it is hidden as a whole if its schema has a hidden field. The
+    /// cases, in order:
+    ///
+    /// 1. A key without a usable schema id is hidden if the topic's subject for keys has a hidden
+    ///    field.
+    /// 2. If the key's schema may still arrive, the reader must wait.
+    /// 3. A key whose id the topic's subjects lack is hidden if the subject for keys has a hidden
+    ///    field.
+    /// 4. Otherwise the plans of the id decide, and those of a second id in front of the data.
     pub fn key_is_hidden(&mut self, header: Option<&[u8]>, data: &[u8]) -> bool {
         let Some(frame) = frame(header, data) else { return self.is_key_subject_tagged() };
         let side = self.keys.side;
@@ -388,6 +404,7 @@ impl<'a> Masker<'a> {
             if header.is_none() && (data.len() == 8 || (!is_near && !expects_schema())) {
                 return self.is_key_subject_tagged();
             }
+            // Note that a newer state of the registry might have the id.
             self.has_missed = true;
         }
 
@@ -407,8 +424,8 @@ impl<'a> Masker<'a> {
             return true;
         }
 
-        // If the key certainly has a schema but fits no plan, it is hidden if that schema may hide
-        // anything.
+        // `verdict` is `None` if the key fits no plan. If it certainly has a schema, it is then hidden
+        // if any version related to that schema (its family) may hide anything.
         let is_certain = is_own_id || header.is_some();
         let verdict =
             self.runner.key_has_hidden(meaning.plans(side, &frame), header, data, is_certain);

@@ -267,7 +267,8 @@ impl Family {
         let mut reference_count = 0;
         for version in members {
             // Besides the tags in its text, a version's metadata can give tags to fields by their
-            // paths.
+            // paths. `label` gives all subjects of the records themselves the empty name, so that
+            // they count as versions of one subject.
             for (path, tags) in version.content.metadata.iter().flat_map(|metadata| &metadata.tags)
             {
                 if tags.iter().any(|tag| hidden.has(tag)) {
@@ -279,6 +280,7 @@ impl Family {
                 Ok(source) => {
                     reference_count += source.references.len();
                     sources.push(source);
+                    // The cell will hold the version's plan, which is compiled at its first use.
                     versions.push((version.clone(), OnceLock::new()));
                 }
                 Err(why) if hidden.may_be_in(&version.content.text) => {

@@ -246,6 +246,8 @@ impl Draft {
         } else {
             content.text = schema.canonical().to_owned();
         }
+        // Confluent's registry may have stored another text for this schema. Keep that text too, so
+        // that `find` recognizes a version which was registered there.
         let former_text = schema.former_text(options.normalizes);
         Ok(Self { content, schema, former_text })
     }
@@ -258,9 +260,10 @@ impl Draft {
         self
     }
 
-    /// Returns the first of `versions` that has this schema, with the same metadata and rules.
-    /// Texts are compared first, so that stored schemas are parsed only if none has the very same
-    /// text.
+    /// Returns the first of `versions` that has this schema, with the same contract: the same type,
+    /// metadata and rules. Texts are compared first, so that stored schemas are parsed only if none
+    /// has the very same text. `former_text` is the text that Confluent's registry would have stored
+    /// for this schema, if it differs.
     pub(super) fn find<'a>(
         &self,
         scope: Scope<'_>,
@@ -280,8 +283,9 @@ impl Draft {
             return Some(version);
         }
 
-        // Another registry may have formatted the stored text differently. An Avro schema may also
-        // be sent with its references inlined.
+        // Another registry may have formatted the stored text differently, so compare with its
+        // canonical form. An Avro schema may also be sent with its references inlined, and then
+        // matches the stored schema's `resolved` form.
         let text_hash = hash(&sent.text);
         let may_be_inlined = sent.references.is_empty() && self.schema.format() == Format::Avro;
         candidates().find(|version| {
@@ -298,7 +302,8 @@ impl Draft {
     }
 
     /// Returns the first of `versions` that equals this schema once both are normalized, which
-    /// sorts keys and fields. The order of the references does not matter.
+    /// sorts keys and fields. The type, the metadata and the rules (the contract) must be the same
+    /// too. The order of the references does not matter.
     pub(super) fn find_normalized<'a>(
         &self,
         scope: Scope<'_>,
@@ -318,6 +323,7 @@ impl Draft {
             })
         };
 
+        // Try this registry's normal form, and then Confluent's if that differs.
         let matching = with_text(self.schema.normalized())
             .or_else(|| with_text(self.schema.former_text(true)?));
         if matching.is_some() || !self.schema.is_descriptor() {

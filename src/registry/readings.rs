@@ -124,21 +124,26 @@ impl<'a> Side<'a> {
     }
 
     /// Returns `version`, followed by the versions that its id would mean to a producer of this
-    /// topic who uses another context.
+    /// topic who uses another context. A record has only the id, so it may be any of them.
     pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
+        // `TOPIC-key` or `TOPIC-value`, and, if the strategy names subjects after records, the text
+        // that precedes the record's name.
         let own_subject = self.own_subject();
         let prefix = self.prefix();
         let mut meanings = vec![version];
         for other in self.state.with_id(version.id) {
             let (context, bare) = names::split(&other.subject);
+            // The context `TAGS` only adds tags to other subjects. For records from a mirror link with
+            // a context of its own, only the contexts under that one count.
             let is_other_context = ![version.context(), names::TAGS].contains(&context)
                 && context.starts_with(self.context());
             if !is_other_context {
                 continue;
             }
 
-            // It counts if its subject has the same name, or is one that this topic would use
-            // there.
+            // The other version counts if its subject has the same name, or is one that this topic
+            // would use in that context. A subject named after a record counts only if it may hide
+            // a field.
             let is_rival = bare == names::split(&version.subject).1
                 || match &prefix {
                     Some(prefix) => {
@@ -166,6 +171,8 @@ impl<'a> Side<'a> {
         let mut subjects = BTreeSet::from([self.state.unaliased(own_subject.clone()), own_subject]);
         for version in versions {
             subjects.insert(version.subject.to_string());
+            // There is a prefix only if subjects are named after records, where a renamed record
+            // begins a new subject.
             if let Some(prefix) = self.prefix() {
                 subjects.extend(
                     self.masks.relatives(self.state, &version.subject, &prefix).iter().cloned(),
@@ -189,6 +196,8 @@ impl<'a> Side<'a> {
         }
         subjects.extend(added);
 
+        // The plans also depend on which tags get pseudonyms (keyed hashes in place of the values),
+        // and on the topic's list of the fields that may be shown.
         let (pseudonyms, approval) = match self.topic.details {
             Some(details) => {
                 let tags = details.pseudonyms.iter().map(|(tag, _)| tag.clone()).collect();
@@ -207,11 +216,14 @@ impl<'a> Side<'a> {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
         let is_number = matches!(id, SchemaId::Id(_));
+        // For a record from a mirror, the reader waits while this registry may lack its schema or tags.
         self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
 
         let bytes_before = family.bytes();
         let content = &version.content;
-        // A plan of Protobuf or JSON covers all versions of its family that have its format.
+        // A plan of Protobuf or JSON covers all versions of its family that have its format. An Avro
+        // plan covers just one schema, and equal contents may refer to different schemas in two
+        // contexts.
         let differs = |other: &&&Version| {
             if content.kind == AVRO {
                 other.content != *content || !content.references.is_empty()
@@ -261,6 +273,7 @@ impl<'a> Side<'a> {
         family: &Family,
     ) -> Result<(), String> {
         let Some(Origin { cluster, .. }) = self.origin else { return Ok(()) };
+        // The source may have assigned this id after the mirror last compared the two registries.
         if let Some(version) =
             version.filter(|version| self.is_uncompared(version.context(), version.id))
         {
@@ -270,7 +283,8 @@ impl<'a> Side<'a> {
             ));
         }
 
-        // The mirror's schema sync stores a list of the source's versions that this registry lacks.
+        // The mirror's schema sync stores a list of the source's versions that this registry lacks. If
+        // that list is cut off, any version may be missing.
         let Some(comparison) = self.comparison() else { return Ok(()) };
         if comparison.is_cut_off {
             return Err(format!("thousands of schemas of the cluster {cluster} are missing"));

@@ -74,7 +74,8 @@ pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<Strin
             .collect();
         related.extend(state.aliases().filter(|(_, to)| to == next).map(|(name, _)| name));
 
-        // Search once for each record name, since that looks at all subjects.
+        // Search once for each record name, since that looks at all subjects. Here `aliases` gives
+        // the Avro aliases in a schema, not the aliases of subjects.
         let record_names = versions
             .iter()
             .flat_map(|version| aliases(version))

@@ -50,6 +50,7 @@ impl State {
         topics: &BTreeMap<String, String>,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Self {
+        // Contexts begin with a dot, so `.x` within `.eu` is `.eu.x`.
         let nested_context =
             |old: &str| format!("{context}{}", if old == DEFAULT { "" } else { old });
         let moved = |subject: &str| {
@@ -68,6 +69,7 @@ impl State {
                 }
                 continue;
             };
+            // The topic's subject may be an alias. The versions of its target are copied.
             let target = self.unaliased(name.to_owned());
             let subject = names::join(&nested_context(names::context_of(&target)), &bare);
             let references =
@@ -80,7 +82,8 @@ impl State {
             copied.insert((target, subject));
         }
 
-        // The tags that were added to a shared subject come along.
+        // A subject can get more tags for masking from its namesake in the context `TAGS`. So copy
+        // the namesakes of the shared subjects too.
         let tag_subjects: Vec<_> =
             shared.iter().map(|subject| names::join(TAGS, names::split(subject).1)).collect();
         shared.extend(tag_subjects);
@@ -112,6 +115,7 @@ impl State {
             }
         }
 
+        // Keep the highest id that each context has assigned, so that it is not assigned again.
         for (old_context, id) in &self.highest_ids {
             renamed.reserve_id(&nested_context(old_context), *id);
         }

@@ -119,12 +119,15 @@ impl State {
             number: version.number,
             id: version.id,
             guid: show_guid(&version.guid),
+            // Whether its absence may change which fields are masked in other versions.
             affects_others: version.content.mentions_tags()
                 || !version.content.references.is_empty()
                 || referenced.contains(&(version.subject.to_string(), version.number)),
         });
 
         let highest_ids = self.highest_ids.clone().into_iter().collect();
+        // `merged` keeps what the stored list has and `other` still lacks, even if the source has
+        // deleted it since: records with that id are still there.
         let new = Comparison { highest_ids, missing: missing.collect(), is_cut_off: false }
             .merged(other, cluster);
         if other.comparisons.get(cluster).is_some_and(|old| **old == new) {

@@ -102,14 +102,17 @@ impl State {
             return Ok(());
         }
 
-        // A new allocation tells this state from all earlier ones.
+        // Caches compare `revision` by its address, so a new allocation tells them that the state has
+        // changed.
         self.revision = Arc::default();
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             self.remove(&key, raw);
             return Ok(());
         };
 
-        // Redpanda's nodes race to write the next number. The record of a loser stays in the topic, and means nothing.
+        // The topic may have been written by Redpanda, whose nodes race to write the record with the
+        // next number `seq`. The loser's record stays in the topic with a number that is already
+        // taken, and is ignored. Only its key is noted, so that it can get a tombstone.
         let sequence = fields.get("seq").and_then(Value::as_i64);
         if sequence.is_some() && sequence <= self.sequence && matches!(key, Key::Schema(..)) {
             self.note_spelling(key, raw);
@@ -131,6 +134,8 @@ impl State {
             self.bytes += weight;
             self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
         }
+        // Compaction compares the bytes of keys, and registries serialize one key in different ways.
+        // Note this way, so that a deletion can write a tombstone for it.
         self.note_spelling(key, raw);
         Ok(())
     }

@@ -116,6 +116,8 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
+    /// A *frame* is the schema id of a key or a value, from its prefix or from a header.
+    ///
     /// Checks that the frame's schema id is registered under the subject that the strategy gives.
     /// `side` is `key` or `value`. Returns the leading bytes that decided the result, for caching,
     /// and the version.
@@ -165,7 +167,8 @@ impl<'a> Validator<'a> {
             }
         }
 
-        // The producer may have no right to the schema's name, or to the target of an alias.
+        // The producer may have no right to the schema's name, or to the target of an alias, so the
+        // message tells neither. `miss` also notes that a newer state might have the id.
         let subject = match self.strategy {
             Strategy::Topic => format!("{topic}-{side}"),
             Strategy::Record => "<record name>".to_owned(),

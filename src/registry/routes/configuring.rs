@@ -63,6 +63,7 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
         return Err(Fault::new(422, "Only a subject can have an alias"));
     }
 
+    // Refuse reserved names. `false` allows those that can have only settings, such as a context's.
     names::check(&owner, false)?;
     call.check_writable(&owner)?;
     // An alias redirects the subject's producers, and the validation of its topic, so it needs read permission on its
@@ -92,6 +93,7 @@ fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 /// Sets the owner's mode, or removes it if the body names none. Without `force=true`, import mode
 /// can begin only if the owner has no live versions.
 fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
+    // Refuse reserved names. `false` allows those that can have only settings, such as a context's.
     names::check(&owner, false)?;
     let body = call.body()?;
     // Refuse unknown fields: a misspelt `mode` would remove the mode.
@@ -119,7 +121,8 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
                 "Cannot import since found existing subjects: delete them, or set force=true",
             ));
         }
-        // Entering import mode erases softly deleted versions, which would conflict with the import.
+        // Only soft-deleted versions are left. They would conflict with the import, so they are
+        // deleted for good, which needs the right to that, and no remaining reference to them.
         for version in &present {
             call.need(Need::Delete, &version.subject)?;
         }

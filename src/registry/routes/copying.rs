@@ -33,7 +33,9 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
     }
 
-    // A schema record may state its own guid, which consumers also use to find the schema.
+    // A version's guid is normally a hash of its content, but its record may state another. Consumers
+    // also find a schema by its guid, so a new version must not take the guid of another text. The
+    // `true` includes soft-deleted versions.
     let stored = state.version(&version.subject, number, true);
     let same_guid = state.with_guid(&version.guid).first();
     if same_guid.is_some_and(|other| other.content.text != version.content.text) && stored.is_none()
@@ -142,7 +144,8 @@ impl State {
 /// Answers `GET /copies`: all versions and aliases that the sender may read, as pairs of a key and
 /// a value in the format of the registry's topic.
 pub(super) fn list(call: &Call<'_>) -> Value {
-    // The tags added to a subject are visible to those who may see that subject.
+    // A subject in the context `TAGS` adds tags for masking to its namesake, and is visible to those
+    // who may see that namesake.
     let is_seen = |subject: &str| match names::split(subject) {
         (names::TAGS, bare) => call.rights.sees(bare),
         _ => call.rights.sees(subject),
@@ -158,6 +161,7 @@ pub(super) fn list(call: &Call<'_>) -> Value {
         });
     let aliases =
         call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
+            // An alias is stored as a setting. Its target is given with its context, even the default.
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
         });
@@ -190,6 +194,7 @@ fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, 
 /// there already. The body is the value of a SCHEMA record, or else an alias. The sender needs the
 /// permissions of an import.
 pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
+    // The empty name stands for the whole registry.
     call.need(Need::Configure, "")?;
     let state = call.state;
     let body = call.body()?;
@@ -202,6 +207,7 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
 
     let subject: Arc<str> = subject.into();
     let number = records::required(&body, "version")?;
+    // The 0 is passed as the timestamp of the record, which is not written yet.
     let version = records::read_version(&subject, number, &body, 0)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
@@ -210,7 +216,8 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
         return Err(Fault::too_large(format!("it must have fewer than {TEXT_BYTES_MAX} bytes")));
     }
 
-    // The references must be copied before the versions that use them.
+    // The references must be copied before the versions that use them, but may be soft-deleted. A
+    // soft-deleted version is stored even without its references.
     for reference in &version.content.references {
         let used = reference.subject_from(&subject);
         call.need(Need::Read, &used)?;

@@ -77,6 +77,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
 
     let matching = subjects
         .flat_map(|(_, versions)| {
+            // `is_wanted` applies the parameters `deleted` and `deletedOnly`.
             let wanted: Vec<_> =
                 versions.iter().filter(|version| is_wanted(call, version.is_deleted)).collect();
             let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
@@ -91,7 +92,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     // Built as text: a JSON tree of all schemas would take many times the memory.
     let mut shown = String::from("[");
     for (count, version) in call.target.page(matching, SCHEMAS_MAX)?.enumerate() {
-        // This costs nothing, but fails if the request has been cut short.
+        // This charges nothing, but fails if the request's work budget has run out.
         call.scope.spend(0)?;
         let mut entry = call.show_whole(version)?;
         if let Some(names) = aliases.get(&*version.subject) {

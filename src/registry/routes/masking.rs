@@ -77,8 +77,10 @@ pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
 }
 
 /// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The
-/// new version is still only in `call.records`. A user who may see the masked fields can insist.
+/// new version is still only in `call.records`, which are about to be written to the registry's
+/// topic. A user who may see the masked fields can skip this check with the query parameter `INSIST`.
 pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
+    // The subject itself, those that reference it, and their aliases.
     let affected = call.affected_by(subject);
     let bare_names: Vec<_> = affected.iter().map(|name| names::split(name).1).collect();
     let topics = call.rights.topics_masked_by(&bare_names);
@@ -97,6 +99,7 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
     }
     let is_affected = |other: &str| bare_names.contains(&names::split(other).1);
     for (topic, masks) in &topics {
+        // `hidden` marks this as work whose results no response reveals.
         let flaws = |state| {
             Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
                 .map(|report| report.flaws)
@@ -142,7 +145,8 @@ fn subjects(side: &Side<'_>) -> BTreeSet<String> {
 
 impl Report {
     /// Builds the report for the topic `name` in the state of `scope`, from the subjects that
-    /// `is_wanted` accepts. Each tag is examined on its own.
+    /// `is_wanted` accepts. `masks` has the tags that the topic masks, and its subject name
+    /// strategies for keys and values. Each tag is examined on its own.
     fn build(
         call: &Call<'_>,
         scope: Scope<'_>,
@@ -213,7 +217,8 @@ impl Report {
             return Err(fault);
         }
 
-        // Charge for each family once, and note the paths that its metadata give for the tag.
+        // Charge the request's work budget for each family once, and note the paths that its metadata
+        // give for the tag. `build` reports those paths that turn out to mask nothing.
         let family = side.family(&side.meanings(version));
         let hidden = side.topic.hidden;
         let last_family = self.family.replace(family.clone());
@@ -290,10 +295,13 @@ fn find_flaws(
     previous: Option<&Listing>,
 ) -> Result<Vec<String>, Fault> {
     let mut reasons = Vec::new();
+    // A value's schema may refuse the empty value that stands in for a masked field. Keys are never
+    // rewritten, so this cannot happen to them.
     if !side.is_key {
         reasons.extend(flaws::invalid(listing));
     }
 
+    // Does this version show in clear a field that the previous one masks?
     let latest = side.state.live(&version.subject).next_back();
     let is_latest = latest.is_some_and(|latest| latest.number == version.number);
     if let Some(previous) = previous

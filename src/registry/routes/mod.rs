@@ -108,6 +108,7 @@ pub struct Outcome {
 /// Answers a request, and returns the records that must be written before the answer is sent. This
 /// may parse schemas and so take long, unless the request [is quick](Request::is_quick).
 pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Request) -> Outcome {
+    // The scope gives the handlers the sender's rights and the request's work budget.
     let sender = Sender { rights, is_cut_short: Cell::new(false) };
     let scope = Scope::for_request(state, &sender);
     let outcome = Target::parse(&request.target).and_then(|target| {
@@ -123,6 +124,7 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
             deleted: 0,
         };
         let answer = route(&mut call)?;
+        // A registry that is full refuses records which would add to it.
         call.check_room()?;
         let Call { records, registered, deleted, .. } = call;
         Ok(Outcome { answer, records, is_miss: false, is_cut_short: false, registered, deleted })
@@ -134,7 +136,7 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
     outcome.unwrap_or_else(|fault| {
         let answer = Answer::error(fault.code, &fault.message);
         // A miss: something was not found, or a schema is invalid, which a missing reference can
-        // cause.
+        // cause. A newer state may have it, so the caller can catch up and ask again.
         let is_miss = matches!(fault.code, 40401..=40499 | 42201);
         Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
     })
@@ -174,6 +176,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET", ["subjects", name, "versions", n, "referencedby"]) => {
             listing::referrers(call, name, n)?
         }
+        // This route of Confluent's registry, which edits the tags of a version, is not supported.
         ("POST", ["subjects", _, "versions", _, "tags"]) => return Err(no_tags()),
         ("POST", ["compatibility", "subjects", name, "versions", n @ ..]) if n.len() < 2 => {
             registering::check(call, name, n.first().copied())?
@@ -382,6 +385,7 @@ impl Call<'_> {
         version.content.write(&mut object, is_modern);
 
         if self.target.value("format").is_some() {
+            // `write` has put in the stored text. Replace it by the form that was asked for.
             json::put(&mut object, "schema", self.text(version)?.into());
         }
         if self.target.value("referenceFormat") == Some("qualified") {

@@ -131,6 +131,8 @@ fn look_up_in<'a>(
 ) -> Result<Option<&'a Arc<Version>>, Fault> {
     let state = call.state;
     let settings = call.settings(subject);
+    // The draft is the sent schema, parsed and printed as it would be stored. It is parsed leniently,
+    // since a stored schema may fail the checks for new ones.
     let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
     let versions: Vec<_> = state
         .versions(subject)
@@ -182,9 +184,15 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
 }
 
 /// Registers the schema in the body as a new version, or returns the version that has it already.
+///
+/// 1. Looks for a live version with the schema as it was sent.
+/// 2. Builds the *draft*, which is the schema as it would be stored, and looks for that.
+/// 3. Checks the mode and the compatibility, and chooses the version's number and id.
+/// 4. Adds the records to `call`, and checks that they do no harm to the masking of any topic.
 pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     let state = call.state;
     let subject = call.subject(name, Need::Write)?;
+    // Refuse names that are reserved, or cannot have schemas.
     names::check(&subject, true)?;
     let sent = Sent::read(call, &subject)?;
     let settings = call.settings(&subject);
@@ -194,11 +202,14 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         rules.check()?;
     }
 
-    // A request for the version `latest` can match only the newest version.
+    // A request for the version `latest` can match only the newest version. `accepts` keeps the
+    // versions that have the id and the number which the request names, if it names any.
     let newest =
         state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
     let candidates: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
-    // An already registered schema is returned in every mode, even if it would fail the current checks.
+    // An already registered schema is returned in every mode, even if it would fail the current
+    // checks. This shortcut does not apply if the settings add metadata or rules to each schema, or
+    // if the text is empty, which stands for the latest version's.
     if !candidates.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty()
     {
         let draft =
@@ -233,7 +244,8 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let id = choose_id(call, &subject, &sent, &draft)?;
     let version = Version::new(subject.into(), number, id, draft.content);
     add(call, &version)?;
-    // An import copies what another registry has accepted, and records with its ids exist.
+    // An import is not refused for the sake of masking: it copies what another registry has accepted,
+    // and records with its ids exist already.
     if !mode.imports() {
         masking::check_registration(call, &version.subject)?;
     }
@@ -326,6 +338,7 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
                 "The id {id} would leave too few for new schemas: an import has at most {IMPORTED_ID_MAX}"
             )));
         }
+        // An id that is in use in this context may be imported again only for the same schema.
         let holder = state.with_id(id).iter().find(|version| version.context() == context);
         return if holder.is_none_or(|holder| draft.find(call.scope, &[holder]).is_some()) {
             Ok(id)
@@ -336,6 +349,7 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
         };
     }
 
+    // The guid is a hash of the content, and so finds the same schema under any subject.
     let same_schema = state
         .with_guid(&draft.content.guid())
         .iter()
@@ -362,8 +376,10 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
                 old.number, old.id
             )));
         }
-        // Overwriting a version removes its tags, and so may reveal masked fields.
+        // Overwriting a version removes its tags, and so may reveal masked fields. That needs the
+        // right to see them.
         call.need_unmask(subject)?;
+        // The overwritten record may be the only one with the highest id, which must not be reused.
         deleting::keep_highest_id(call, context);
     }
     // The same id may come with other references, whose tags would then mask the old records.
@@ -375,6 +391,7 @@ fn add(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
         call.need_unmask(subject)?;
     }
 
+    // The first version of a context also registers the context.
     if state.contexts().all(|existing| existing != context) {
         let value = json!({"tenant": "default", "context": context});
         call.write(&Key::Context(context.to_owned()), Some(value));
