@@ -381,8 +381,8 @@ impl<'a> Masker<'a> {
     /// [`Self::doubt`], the key cannot be judged yet, and the reader must wait. `header` is the
     /// value of the last header with the schema id of the key.
     ///
-    /// A key is never rewritten, so it is hidden as a whole if its schema has a hidden field. The
-    /// cases, in order:
+    /// This only judges the key. `Self::key` may then give a hidden key pseudonyms. The cases, in
+    /// order:
     ///
     /// 1. A key without a usable schema id is hidden if the topic's subject for keys has a hidden
     ///    field.

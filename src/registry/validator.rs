@@ -116,11 +116,9 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    /// A *frame* is the schema id of a key or a value, from its prefix or from a header.
-    ///
-    /// Checks that the frame's schema id is registered under the subject that the strategy gives.
-    /// `side` is `key` or `value`. Returns the leading bytes that decided the result, for caching,
-    /// and the version.
+    /// Checks that the schema id of a key or a value, in `frame`, is registered under the subject
+    /// that the name strategy gives. `side` is `key` or `value`. Returns the leading bytes that
+    /// decided the result, for caching, and the version.
     pub(super) fn check_frame(
         &mut self,
         frame: &Frame<'_>,

@@ -99,7 +99,7 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
     }
     let is_affected = |other: &str| bare_names.contains(&names::split(other).1);
     for (topic, masks) in &topics {
-        // `hidden` marks this as work whose results no response reveals.
+        // `hidden` lets the report use schemas that this user may not read, as it is not shown.
         let flaws = |state| {
             Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
                 .map(|report| report.flaws)
@@ -295,8 +295,8 @@ fn find_flaws(
     previous: Option<&Listing>,
 ) -> Result<Vec<String>, Fault> {
     let mut reasons = Vec::new();
-    // A value's schema may refuse the empty value that stands in for a masked field. Keys are never
-    // rewritten, so this cannot happen to them.
+    // A value's schema may refuse the empty value that stands in for a masked field. A key never gets
+    // such an empty value: it is served with pseudonyms, or not at all.
     if !side.is_key {
         reasons.extend(flaws::invalid(listing));
     }
