@@ -109,7 +109,8 @@ impl Changes {
     }
 
     /// Retries a registry change until it has a result, and waits until this broker's registry state
-    /// includes it. Without `may_forward` it makes only one attempt, and only at this broker.
+    /// includes it. `may_forward` allows sending the change to the leader of the schemas topic.
+    /// Without it, this makes only one attempt, and only at this broker.
     async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
         let store = &self.context.schemas;
         let deadline = Instant::now() + CHANGE_MAX;
@@ -135,6 +136,7 @@ impl Changes {
             // A failure is uncertain if the change may have been written all the same.
             was_uncertain |= failure.is_uncertain;
             let may_retry = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
+            // Give up early if the deadline leaves too little time for the pause and another attempt.
             if !may_forward || !may_retry || Instant::now() + 2 * backoff.delay() >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
             }
@@ -166,6 +168,7 @@ impl Changes {
         match Place::find(context) {
             Some(place) if place.leader == context.node_id => self.write(place, call).await,
             Some(place) if may_forward => {
+                // Fail if the leader is an Apache Kafka broker, which does not know this request.
                 self.check_software(place).await?;
                 // A heavy change, one that takes long to decide, gets its own connection: the leader
                 // responds in order, so it would delay others on the shared one.
@@ -176,6 +179,7 @@ impl Changes {
                 };
                 let pool = private_pool.as_ref().unwrap_or(&self.pool);
 
+                // The change travels to the leader inside an Envelope request.
                 let change = envelope::change(call);
                 let version = 0;
                 let response = place

@@ -68,6 +68,7 @@ pub(crate) async fn work<T: Send + 'static>(
         node.quotas.record(Kind::Request, client, percent, node.clock.monotonic());
         done
     };
+    // Each user has a share of the node's threads, so that one user cannot take them all.
     share(caller, context).work(metered).await
 }
 

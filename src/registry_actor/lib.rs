@@ -182,6 +182,7 @@ impl Registry {
             let is_current = store.catch_up().await;
             // `whole` is the state, once it has been read to the end of the topic.
             if let Some(loaded) = store.whole() {
+                // Evaluate the request without writing: `records` are those that it would write.
                 let Outcome { answer, records, .. } = work_out(&call, &self.0, loaded).await?;
                 // A state that may be stale is trusted only for a success.
                 if records.is_empty() && (is_current || answer.status == 200) {
@@ -190,8 +191,9 @@ impl Registry {
             }
         }
 
-        // Wait for the user's turn, so that one user has only one change with the writer at a time. The
-        // turn lasts until this function returns.
+        // Wait for the user's turn, so that one user has only one change with the writer at a time.
+        // `changes` has one slot for each user: start with an empty claim, and wait until it gets that
+        // slot. The turn lasts until this function returns.
         let mut turn = store.changes.empty(&effort::share(&call.caller, &self.0).user);
         turn.wait_for(1).await;
 
@@ -215,8 +217,9 @@ impl Registry {
         Ok(answer)
     }
 
-    /// Creates a Kafka client that acts with the permissions of the HTTP client `caller`. Each connection
-    /// goes to the listener between brokers, and then takes on the identity of the caller.
+    /// Creates a Kafka client that acts with the permissions of the HTTP client `caller`. Each of its
+    /// connections goes to a broker's inter-broker listener, and then takes on the identity of the
+    /// caller (`acts_for`).
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());

@@ -155,6 +155,7 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
             let at_least_one_batch = true;
             let read = view.read(from, READ_BYTES as usize, at_least_one_batch, end);
             let slice = read.map_err(|error| match error.code() {
+                // Tell the replica of the damage, so that it can hand over to another or be repaired.
                 ErrorCode::CorruptMessage => replica.report_damage(from, &error),
                 code => code,
             })?;
@@ -166,7 +167,8 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
     };
 
     if batches.is_empty() {
-        // The timeout picks up records from ordinary producers, which send no notification.
+        // The registry's own writer signals `appended`. Records from ordinary producers come without
+        // a signal, and are picked up after the timeout.
         let _ = timeout(Duration::from_millis(WAIT_MS.into()), context.schemas.appended.notified())
             .await;
     }
@@ -230,7 +232,8 @@ async fn offset(
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         let view = replica.view().await?;
-        // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
+        // For the end offset, confirm that this broker still leads: a leader that was replaced without
+        // knowing it lacks the changes that the new leader has written.
         if timestamp != EARLIEST && !replica.still_leads().await {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
@@ -281,6 +284,8 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
         let reaching = store.reach(place.map(|place| place.id.topic_id), end);
         // After a timeout the requests stay open, and the next round asks again.
         if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
+            // From now on the state may answer requests: it has been read to the end of the topic,
+            // and has all that was committed at `asked_at`.
             loaded.is_whole.store(true, Ordering::Release);
             store.note_confirmed(asked_at);
             store.fulfilled.send_replace(request);

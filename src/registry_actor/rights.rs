@@ -134,8 +134,11 @@ impl<'a> Acls<'a> {
         if names::validate(topic).is_ok() { Some(topic) } else { None }
     }
 
-    /// Records a decision in the authorizer's log and the audit log. An evaluation that has lacked a
-    /// decision of the policy records nothing, because it will be repeated.
+    /// Records a decision in the authorizer's log and the audit log, and counts it in the metrics of
+    /// the policy (Open Policy Agent), if one is in use.
+    ///
+    /// The evaluation of a request cannot wait for the policy. If it needs a decision that is not known
+    /// yet, it is repeated later. Such an incomplete evaluation records nothing.
     fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
         if self.is_incomplete() {
             return;
@@ -153,6 +156,7 @@ impl<'a> Acls<'a> {
         let host = &self.host;
         let name = OnOneLine(action.name);
         let line = |verdict: &str| {
+            // The group or the role through which the rule applies to the user, if there is one.
             let through = self
                 .sender()
                 .through(rule)
@@ -248,6 +252,7 @@ impl Rights for Acls<'_> {
             return rule.is_allowed();
         };
 
+        // Otherwise the operation is checked on the topic resource `/subjects/S`, as the header says.
         let operation = match need {
             Need::Read => Operation::Describe,
             Need::Write => Operation::Write,

@@ -65,7 +65,8 @@ impl Place {
             },
             () = moved => "the leader has changed".to_owned(),
         };
-        // A broker that hangs must not get the request later.
+        // Close the connection and discard what is still unsent. Otherwise a broker that hangs could
+        // get the request much later.
         pool.give_up(&address);
         Err(ApiError::new(ErrorCode::NetworkException, why))
     }

@@ -39,9 +39,13 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Decides a change, and commits its records. An earlier decision in `decided` is reused if the
-    /// state that it was made on is still the latest. Returns [`Step::Heavy`] if the change is too
-    /// slow to decide while holding the writer.
+    /// Decides a change, which means to work out its answer and its records, and commits these. The
+    /// result has the answer and the offset up to which the topic must be read to see the change.
+    ///
+    /// All other changes wait while the writer is held, so only a *light* change, within small limits
+    /// of time and size, is decided here. For any other this returns [`Step::Heavy`] with the latest
+    /// state. The caller then decides it without the writer, and calls again with the result in
+    /// `decided`. That is reused if the state that it was made on is still the latest.
     pub(crate) async fn write(
         &mut self,
         context: &Arc<Context>,
@@ -81,7 +85,8 @@ impl Writer {
         };
 
         if outcome.records.is_empty() {
-            // Confirms the leadership: a replaced leader lacks the changes that the new leader has written.
+            // Nothing is written, so no append would show that this broker is no longer the leader.
+            // Confirm it: a replaced leader lacks the changes that the new leader has written.
             return if replica.still_leads().await {
                 Ok(Step::Done(outcome.answer, end))
             } else {
@@ -103,8 +108,9 @@ impl Writer {
         Ok(Step::Done(outcome.answer, end))
     }
 
-    /// Makes sure that the registry state includes the whole log, and that no deleted record can come
-    /// back. Returns the leader's replica, and that state: the store may have another one a moment later.
+    /// Makes sure that the registry state includes the whole log, and that each deleted record has a
+    /// tombstone which compaction will match. Returns the leader's replica, and that state: the store
+    /// may have another one a moment later.
     pub(crate) async fn prepare(
         &mut self,
         context: &Context,
@@ -113,6 +119,7 @@ impl Writer {
         let store = &context.schemas;
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
+        // Refuse to write to a topic whose settings would lose schemas.
         check_topic(context, &replica)?;
 
         // Unless all appends in this epoch are known to have succeeded, commit a no-op record first. Any
@@ -123,7 +130,8 @@ impl Writer {
             if !records.is_empty() {
                 let batch = batch(context, &replica, &records)?;
                 let committed = self.commit(place, &replica, batch, records.len()).await;
-                // Drop the mark of an uncertain outcome: the caller's own change has not been written.
+                // Return only the error, without the flag that the outcome is uncertain. That flag is
+                // about the caller's own change, which has certainly not been written.
                 committed.map_err(|failure| failure.error)?;
             }
 
@@ -137,8 +145,9 @@ impl Writer {
                 return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
             }
 
-            // Another registry may have deleted records with differently encoded keys, which compaction
-            // would keep. Write tombstones that match, and read again.
+            // Another registry may have serialized a key in other bytes than its tombstone has.
+            // Compaction would then keep the record and remove the tombstone, and the deleted schema
+            // would come back. Write tombstones with the same bytes, and read again.
             records = loaded.state.repairs();
             if records.is_empty() {
                 return Ok((replica, loaded));
