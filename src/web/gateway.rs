@@ -66,6 +66,7 @@ impl Service for Gateway {
                 Ok(login) => {
                     let caller =
                         Caller { principal: login.principal.clone(), address: connection.address };
+                    // Users take turns on this thread, so that each gets a fair share of its time.
                     self.access.in_turns(&caller, self.route(&head, upload, &caller, login)).await
                 }
                 Err(refusal) => {
@@ -89,6 +90,7 @@ impl Gateway {
         let access = &self.access;
         let unauthorized = |why: &str| Answer::error(40101, why);
         let header = if access.has_users() { head.header("Authorization") } else { None };
+        // Refuse requests that a page of another site has made a browser send.
         check_browser(head, &access.spec, header.is_some())?;
         if !access.is_served().await {
             return Err(Answer::error(50301, "This broker does not serve yet: ask another one"));
@@ -116,6 +118,7 @@ impl Gateway {
             }
         })?;
         if login.principal != Principal::anonymous() {
+            // A connection with a user is not evicted to make room for others.
             connection.has_user.set(true);
             return Ok(login);
         }
@@ -171,6 +174,7 @@ impl Gateway {
             Box::pin(self.call_registry(head, upload, caller, &mut ticket)).await
         };
         let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
+        // The response keeps the ticket until it is sent. The user's share may lack the memory for it.
         ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))
     }
 

@@ -28,7 +28,8 @@ pub(crate) async fn find(
 
 /// Asks the coordinator for a group's members and their assignments.
 ///
-/// The members of a classic group have empty assignments unless `with_partitions` is true.
+/// Without `with_partitions`, the members of a classic group get empty assignments. That saves the
+/// request for the metadata of all topics, against which such assignments are checked.
 pub(crate) async fn describe(
     cluster: &mut Cluster,
     listed: &ListedGroup,

@@ -169,6 +169,7 @@ impl Login {
         };
 
         let logins = logins.ok_or(Refusal::Wrong)?;
+        // The current security settings of the broker listener. It may have been removed since.
         let security = (logins.users)().ok_or(Refusal::Wrong)?;
         // A grant of `None` marks a login that was refused before.
         if grant.borrow().as_ref().ok_or(Refusal::Wrong)?.is_current(context, &security) {
@@ -242,9 +243,9 @@ impl Logins {
             return Ok(grant);
         }
 
-        // Hashing a password is slow. So one address runs one check at a time, of which the
-        // listener allows only a few at once. The first gate keeps one user's attempts from filling
-        // the address's queue.
+        // Hashing a password is slow, so a check passes three semaphores. `checks` lets only a few run
+        // at once on this listener. `address_gate` lets one address run only one of them. `user_gate`
+        // keeps one user's attempts from filling the queue of that address.
         let user_gate =
             self.gates.get_or_insert_with(&format!("{address} {user}"), || Semaphore::new(1));
         let address_gate =

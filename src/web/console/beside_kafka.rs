@@ -47,8 +47,8 @@ pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Opti
     let others: Vec<_> =
         image.cluster.alive_brokers().filter(|broker| broker.id != node.id).collect();
 
-    // Whether any broker runs Kafka is cached while the same brokers are alive with the same
-    // epochs.
+    // Whether any broker runs Kafka is cached in `node.programs`, while the same brokers are alive
+    // with the same epochs.
     let brokers: Vec<_> = others.iter().map(|broker| (broker.id, broker.epoch)).collect();
     let cached_has_kafka = node
         .programs
@@ -65,6 +65,7 @@ pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Opti
     }
 
     let settings = settings(node, login, caller)?;
+    // The gate's listener is the one that authenticates the console's users.
     let address = |id| {
         let endpoint = image.cluster.endpoint(id, &node.gate.listener)?;
         Some(host_port(&endpoint.host, endpoint.port))
@@ -94,7 +95,9 @@ async fn is_kafka(address: Option<String>, settings: Settings) -> Option<bool> {
     timeout(ANSWER_MAX, asking).await.ok()?.ok().map(|is_vltava| !is_vltava)
 }
 
-/// The settings of a client with this login. None for a token or a certificate, which cannot be passed on.
+/// Returns the settings of a Kafka client that connects to the listener of the console's users, and
+/// logs in there with this user's password. Returns `None` if the user has logged in with a token or
+/// a certificate, which cannot be passed on, or if the TLS settings cannot be loaded.
 fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
     let config = node.registry.context().config.load_full();
     let name = &node.gate.listener;

@@ -38,6 +38,7 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
         .collect();
 
     // Tolerate an error: not every user may describe the quorum, and the broker list is useful without it.
+    // `json(2)` prints the DescribeQuorum response with the fields of its version 2.
     let quorum = quorum::describe(cluster)
         .await
         .map_or_else(|error| Fault::from(error).to_json(), |quorum| quorum.json(2));

@@ -22,15 +22,17 @@ pub(super) struct Asked {
     ends: Vec<Offset>,
 }
 
-/// Deletes a topic's records below the confirmed end offsets. Deletes nothing if the topic has
-/// changed since the confirmation, or if a partition has no leader.
+/// Deletes a topic's records below the end offsets that the user has confirmed, of which `asked` has
+/// one for each partition. Deletes nothing if the topic has changed since the confirmation, or if a
+/// partition has no leader.
 pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
     // The id tells a topic from one that was deleted and created again under the same name.
     if topic.topic_id.to_string() != asked.id || topic.partitions.len() != asked.ends.len() {
         return Err(Fault::wrong("The topic has changed meanwhile. Nothing is deleted."));
     }
-    // To a broker, −1 means whatever the partition has by then.
+    // To a broker, −1 means the high watermark at that moment, which would also delete records that
+    // came after the confirmation.
     if asked.ends.iter().any(|end| *end < 0) {
         return Err(Fault::wrong("An offset cannot be negative."));
     }

@@ -100,6 +100,8 @@ impl<'a> FieldSearch<'a> {
         };
         read(cluster, self.topic, stretches, &show, &mut left).await?;
         let collected = self.collected.take();
+        // If there was too much to collect and the ranges cannot shrink, `skip` notes for the page
+        // that some records were not searched.
         if self.collected_bytes.take() > COLLECTED_BYTES_MAX {
             if may_shrink {
                 return Ok(false);
@@ -116,6 +118,7 @@ impl<'a> FieldSearch<'a> {
         let (again, done): (Vec<_>, Vec<_>) = take(stretches)
             .into_iter()
             .partition(|stretch| partitions.contains(&stretch.partition));
+        // `Stretch::again` gives the part of a range that the first reading has passed.
         let mut again: Vec<_> = again.iter().map(Stretch::again).collect();
         let show = |partition, record: &Record<'_>| {
             let is_match = matches.contains(&(partition, record.offset));

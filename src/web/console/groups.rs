@@ -76,6 +76,7 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
             "committed": offset,
             "end": end,
             "lag": lag.map(|lag| lag.records),
+            // The records that were deleted before the group read them.
             "deleted": lag.map(|lag| lag.deleted),
             "member": owner.map(|member| &member.id),
         })

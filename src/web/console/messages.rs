@@ -89,7 +89,8 @@ impl Search {
 /// The start offset and the end offset of each partition.
 type Bounds = BTreeMap<PartitionId, (Offset, Offset)>;
 
-/// Returns the bounds of the partitions to search. Partitions that do not answer are left out.
+/// Returns the first offset and the end offset of each partition to search. Partitions that do not
+/// answer are left out.
 async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
     let chosen: Vec<_> = topic
@@ -162,21 +163,25 @@ async fn starting_point(
 /// until there are enough records, the byte budget is spent, or the partitions are exhausted.
 ///
 /// The response has the `records`, the offsets `before` and `after` what was read, from which the
-/// page can continue, and `over` if nothing is left in this direction.
+/// page can continue, and `over` if nothing is left in this direction. `skipped` is the reason why a
+/// search for a field could not look into some records.
 pub(super) async fn search(
     cluster: &mut Cluster,
     asked: Search,
     schemas: Option<&Schemas>,
 ) -> Result<Value, Fault> {
+    // With a registry, a record that may have a schema keeps all its bytes until `decode` below.
     let render = if schemas.is_some() { render_with_framing } else { render_record };
+    // The search is for a text in the raw bytes (`filter`), or for a field of the decoded record.
     let filter = Filter::new(&asked.find, asked.within)?;
     let by_field = asked.by_field(schemas)?;
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
     let bounds = fetch_bounds(cluster, &asked).await?;
     let (direction, start_edges) = starting_point(cluster, &asked, &bounds).await?;
 
-    // `span` is the number of offsets that a round reads in each partition. `edges` has the offset
-    // at which each partition continues.
+    // `span` is the number of offsets that a round reads in each partition: many if few records may
+    // match. `edges` has the offset at which each partition continues. A *stretch* is one round's
+    // range in one partition, and keeps at most `per_partition` records.
     let per_partition = limit.div_ceil(bounds.len());
     let is_filtered = filter.is_set() || by_field.is_some();
     let span_min = if is_filtered { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };

@@ -69,8 +69,9 @@ pub(super) async fn describe(
         .ok_or_else(|| Fault::unknown("No ACLs decide on this broker."))?;
     let resource = asked.resource()?;
 
-    // Build the login that is asked about: the principal with the given groups, and those that a
-    // directory adds.
+    // Build the login that is asked about: the principal with the given groups, and those that the
+    // directory server adds. `refusal` is the reason why that server would refuse the login, if it
+    // would.
     let names = asked.groups.iter().map(|name| name.strip_prefix(GROUP).unwrap_or(name));
     let given = Principal::parse(&asked.principal);
     let given = match given.as_str().strip_prefix(GROUP) {

@@ -105,8 +105,9 @@ fn detect_format(bytes: &[u8]) -> &'static str {
     }
 }
 
-/// Renders a record like [`render_record`]. A key or a value that may have a schema also gets all
-/// of its bytes in the field `framed`, which `schemas::decode` takes out again.
+/// Renders a record like [`render_record`]. A key or a value that begins with a schema id, or has one
+/// in a header, is decoded later, which needs all its bytes. So it also gets these in the field
+/// `framed`, which `schemas::decode` takes out again. One that is too large is marked as not decoded.
 pub(super) fn render_with_framing(
     topic: &str,
     partition: PartitionId,
@@ -161,6 +162,7 @@ pub(super) fn render_record(
         "headerCount": record.headers.len(),
         "formats": {"key": record.key.map(detect_format), "value": record.value.map(detect_format)},
         "masked": is_masked(record),
+    // The fields of a record from a coordinator's topic, such as `__consumer_offsets`.
     "decoded": decode_internal(topic, record),
     })
 }

@@ -68,6 +68,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
     if let Ok((_, group)) = members::find(cluster, &asked.group).await
         && !group.group_state.eq_ignore_ascii_case("empty")
     {
+        // `check` turns this error code into the fault that is returned.
         check(
             ErrorCode::NonEmptyGroup.code(),
             Some("The group has members. Stop them first.".to_owned()),
@@ -112,6 +113,7 @@ pub(super) async fn reset(cluster: &mut Cluster, asked: &Asked) -> Result<Value,
         .filter_map(|place| {
             let bounds = (*begins.get(&place)?, *ends.get(&place)?);
             let old = old.get(&place).map(|commit| commit.offset);
+            // The offset that the user's choice `to` gives, kept within the partition's bounds.
             let offset = target(asked.to, asked.at, old, bounds, since.get(&place).copied());
             Some((place, offset))
         })

@@ -97,6 +97,7 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
     let preset = presets::find(&asked.preset).map_err(Fault::wrong)?;
     let wrong = |why: &str| Fault::wrong(format!("{} {why}.", preset.name));
     let is_granted = |named: &String| preset.grants.iter().any(|(kind, _)| kind.spelled() == named);
+    // A preset for the whole cluster takes no names, and any other needs at least one.
     if preset.is_for_all != asked.names.is_empty() {
         return Err(wrong(if preset.is_for_all {
             "is for the whole cluster: name no resource"
@@ -111,6 +112,7 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
     let mut new_acls = Vec::new();
     for (kind, operations) in preset.grants {
         let (pattern, name) = match (kind, asked.names.get(kind.spelled())) {
+            // The user has named no resource of this type, so nothing is granted on it.
             (_, None) if !preset.is_for_all => continue,
             (ResourceType::Cluster, _) => (None, CLUSTER_NAME),
             (_, None) => (None, WILDCARD),
@@ -119,7 +121,8 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
         for operation in *operations {
             let words =
                 [kind.spelled(), pattern.unwrap_or("Literal"), operation.spelled(), "Allow"];
-            // The last name is the host.
+            // The words are the resource type, the pattern type, the operation and the permission. The
+            // names are the resource, the principal and the host.
             new_acls.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
         }
     }

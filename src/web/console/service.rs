@@ -158,7 +158,8 @@ impl Service {
             Err(fault) => return without_body(upload, Err(fault).into()).await,
         };
 
-        // `session`, `login` and `sign-on` work without a session.
+        // `session`, `login` and `sign-on` work without a session. `without_body` discards the
+        // request's body before it replies.
         let session = match (name, session) {
             ("session", current) => {
                 return without_body(upload, Ok(self.describe(current.as_deref())).into()).await;
@@ -197,6 +198,7 @@ impl Service {
             };
             to_http(reply, Some(ticket))
         };
+        // Users take turns on this thread, so that each gets a fair share of its time.
         self.access.in_turns(&caller, calling).await
     }
 
@@ -226,7 +228,9 @@ impl Service {
         }
 
         let cookie = guard::cookie(head, &self.cookie);
-        // Servers at other ports of this host get the cookie too, so the cookie alone must never reveal the token.
+        // A call needs the session's token in a header besides the cookie, because servers at other
+        // ports of this host get the cookie too. So the cookie alone must never reveal the token. Only
+        // where nobody logs in may the call `session` come without it.
         let has_token = |session: &Rc<Session>| {
             head.header(guard::TOKEN) == Some(&*session.token)
                 || (name == "session" && !gate.needs_login())
@@ -310,7 +314,8 @@ impl Service {
             if !matches!(name, "counters" | "history") {
                 return routed.await;
             }
-            // The session caches its counters, so `routed` runs only if these are stale.
+            // The session caches its counters for as long as the address and the ACLs are the same, so
+            // the future `routed` runs only if the counters are stale.
             let rights = (caller.address, registry.context().image().acls.clone());
             let counters = session.counters(&self.node.clock, rights, routed).await?;
             if name == "counters" {
@@ -318,6 +323,7 @@ impl Service {
             }
 
             // The history is filtered by the user's own counters, which show what the user may see.
+            // `looked_at` makes the sampler take its samples more often while somebody watches.
             self.looked_at.set(Some(Instant::now()));
             let now_ms = self.node.clock.monotonic();
             Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))

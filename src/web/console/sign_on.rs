@@ -115,9 +115,12 @@ impl SignOn {
         returned: &Returned,
         address: IpAddr,
     ) -> Result<(Login, Renewal), Fault> {
+        // The attempt has the id of the node that began it, and a secret. Fail if a proxy has sent the
+        // browser to another node.
         let secret = check_node(self.node, &returned.attempt)?;
 
-        // Limit the trades that run at once, for each address and in total.
+        // Each trade of a code is a request to the provider. Limit how many run at once, for each
+        // address and in total.
         let address_permits = self
             .address_trades
             .get_or_insert_with(&address.to_string(), || Semaphore::new(ADDRESS_TRADES_MAX));
@@ -167,7 +170,8 @@ impl SignOn {
         address: IpAddr,
     ) -> Result<(), Fault> {
         if renewal.ended.get().is_none() && self.clock.monotonic() >= renewal.due_ms.get() {
-            // Whoever gets the lock starts the refresh. All calls then wait for its release.
+            // Whoever gets the lock on the refresh token starts the refresh, which holds the lock until
+            // it is done. All calls then wait for its release.
             if let Ok(mut token) = renewal.token.clone().try_lock_owned() {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
                 let sign_on = self.clone();
@@ -232,6 +236,7 @@ impl SignOn {
             Err(NoTokens::UnknownAttempt) => end(ENDED_BY_PROVIDER, "the provider is not known"),
         }
 
+        // The refresh has failed. Unless the session has ended, it is tried again soon.
         renewal.due_ms.set(self.clock.monotonic() + self.interval_ms.min(RETRY_MS));
     }
 

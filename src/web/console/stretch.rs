@@ -160,6 +160,7 @@ impl Stretch {
             if header.is_control() {
                 aborting.remove(&header.producer_id);
             }
+            // Beyond the last stable offset, the outcome of a transaction is not known yet.
             let state = match (self.is_stable, aborting.contains(&header.producer_id)) {
                 (false, _) => "undecided",
                 (true, true) => "aborted",
@@ -196,7 +197,8 @@ impl Stretch {
     /// Decompresses a batch, and keeps the wanted records from the position to the end of the
     /// range. Yields to other tasks every `STEP_BYTES`.
     async fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
-        // A copy of a damaged record would get a valid checksum.
+        // Check the CRC, because the console can send a copy of a record. The copy of a damaged record
+        // would get a valid checksum, and so hide the damage.
         batch.check_crc().map_err(|error| error.to_string())?;
         let mut records = batch.stream(UNPACKED_BYTES).map_err(|error| error.to_string())?;
         while !self.is_full()
@@ -238,7 +240,8 @@ pub(super) async fn read(
 ) -> Result<(), Fault> {
     let mut tries = 0;
     while *budget > 0 {
-        // The isolation level applies to a whole request, so stable stretches get their own.
+        // A stretch is stable while it is below the last stable offset, and is then fetched with
+        // `read_committed`. The isolation level applies to a whole request, so these get their own.
         let mut leaders: BTreeMap<(NodeId, bool), Vec<Wanted<'_>>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
             let leader = cluster
@@ -294,7 +297,7 @@ struct FetchSource<'a> {
 }
 
 /// Fetches `partitions` from one leader, passes the records to their stretches, and adds the
-/// outcome to `round`.
+/// outcome to `round`. `is_stable` in `source` chooses `read_committed`.
 async fn fetch(
     cluster: &mut Cluster,
     source: FetchSource<'_>,
@@ -335,7 +338,9 @@ async fn fetch(
         };
 
         let end = if is_stable { partition.last_stable_offset } else { partition.high_watermark };
-        // Look for a gap only if the whole response is empty: otherwise this partition may just not have fitted.
+        // No records came although offsets are left. Either these offsets are a gap, which compaction
+        // can leave, and the position skips it, or the broker holds the records back. Look only if the
+        // whole response is empty: otherwise this partition may just not have fitted.
         if bytes == 0 && stretch.position < end {
             let place = TopicPartition::new(topic, stretch.partition);
             let next = gap::next_offset(&node, &place, stretch.position..end, partition).await?;

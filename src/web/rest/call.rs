@@ -155,6 +155,8 @@ impl Answer {
     /// sent, and only a short refusal comes without one. If the body does not fit, the reply is
     /// "busy".
     pub(super) fn into_reply(self, default_type: &'static str, ticket: Option<Ticket>) -> Reply {
+        // `time_max` is how long the client may take to read the whole reply. A body in pieces is the
+        // answer to a stream of records, which may last up to `STREAM_MAX`.
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {
                 (Body::streamed(pieces).holding(ticket), STREAM_MAX + 3 * BODY_MAX)
@@ -174,11 +176,13 @@ impl Answer {
         Reply {
             status: self.status,
             headers: headers.map(|(name, value)| (name, value.to_owned())).into(),
+            // `sent` is signalled once the last byte is sent, for a caller that must know this.
             body: match self.sent {
                 Some(sent) => body.reporting(sent),
                 None => body,
             },
             deadline: Instant::now() + time_max,
+            // Zero allows the client no longer stall than the listener's usual limit.
             time_limit: Duration::ZERO,
         }
     }

@@ -86,10 +86,10 @@ impl Clients {
         Ok(Lease { client: Some(client), user, _permit: permit })
     }
 
-    /// Returns the pool of `caller`, and creates it if necessary.
+    /// Returns the pool of connections for `caller`, and creates it if necessary.
     fn user(&self, caller: &Caller) -> Rc<User> {
-        // Connections are shared only by callers with the same rights, and all of these can change
-        // them.
+        // Connections are shared only by callers with the same rights. Each part of this key can
+        // affect the rights.
         let principal = &caller.principal;
         let key = (
             principal.as_str().to_owned(),

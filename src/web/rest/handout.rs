@@ -75,7 +75,8 @@ pub(super) async fn make(
 }
 
 /// Returns the distinct schema ids of the records that may fit into the response, in order, each
-/// with its topic and whether it is for the key or the value.
+/// with its topic and whether it is for the key or the value. Their schemas are fetched before the
+/// response is written. `limits` has the sizes of a response and of a decompressed batch.
 fn schema_ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     let mut ids: Vec<(&str, Part, SchemaId)> = Vec::new();
     let mut bytes = 0;
@@ -104,8 +105,11 @@ fn schema_ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)>
     ids.into_iter().map(|(topic, part, id)| (topic.to_owned(), part, id)).collect()
 }
 
-/// Writes the records of `chunks` as JSON, until the response is full, `job` is over, or a record
-/// cannot be read. The first record is written whatever its size.
+/// Writes the records of `chunks` as JSON, until the response is full, the time of `job` is up, or a
+/// record cannot be read. The first record is written whatever its size.
+///
+/// The result also has, in `ends`, the offset up to which each chunk that was reached is in the
+/// response, and in `stop` the error for a record that cannot be read.
 fn write(
     chunks: &[Chunk],
     form: Embedded,
@@ -221,7 +225,8 @@ fn part_to_json(
             json!(str::from_utf8(data).map_err(|_| Refusal::invalid("it is not UTF-8"))?)
                 .to_string()
         }
-        // Return a key without schema framing as a string: keys are often plain text while values have a schema.
+        // Keys are often plain text while values have a schema. So a key without a schema id, which
+        // would be in a header or begin with the magic byte 0 or 1, is returned as a string.
         Embedded::Schema(_) => match (part, header, str::from_utf8(data)) {
             (Part::Key, None, Ok(text)) if !text.starts_with(['\0', '\u{1}']) => {
                 json!(text).to_string()

@@ -141,6 +141,7 @@ async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
         ["v3", rest @ ..] | ["kafka", "v3", rest @ ..] => Some(rest),
         _ => None,
     };
+    // Refuse requests that a page of another site has made a browser send.
     call.check_browser()?;
     if let ("POST", Some(["clusters", cluster, "topics", topic, "records"])) =
         (call.method(), v3_path)

@@ -150,8 +150,8 @@ impl Encoder {
         }
     }
 
-    /// Encodes `json` as a record's key or value, and counts its memory in `memory`. A missing or
-    /// null `json` gives `None` in every format.
+    /// Encodes `json` as a record's key or value. A missing or null `json` gives `None` in every
+    /// format. The bytes may be more than the JSON had, so `memory` reserves what they add.
     pub(super) fn encode(
         &self,
         part: Part,

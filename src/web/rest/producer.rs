@@ -150,7 +150,9 @@ impl Producer {
     ) -> Vec<Result<Written, Failure>> {
         let mut outcomes: Outcomes = vec![None; records.len()];
         let mut queues = self.queue_records(cluster, target, records, &mut outcomes);
-        // `fresh` is the latest producer id at sequence 0, with which a partition that is new starts.
+        // A `Sequence` is a producer id with its epoch and the next sequence number. `fresh` has the
+        // latest producer id at the number 0: a partition that has not been written to starts with it.
+        // `stop` is the error that has ended the writing early, if any.
         let mut fresh = self.fresh.take();
         let stop = write(cluster, target.name, records, &mut queues, &mut fresh, &mut outcomes)
             .await
@@ -165,7 +167,8 @@ impl Producer {
                 Some(sequence) => {
                     self.sequences.insert(TopicPartition::new(target.name, partition), sequence);
                 }
-                // This partition may have used the latest id, and must not start again with it.
+                // This partition has given up its producer id, which may be the one in `fresh`. It must
+                // not start again with that id at the number 0, so the next call gets a new id.
                 None => fresh = None,
             }
         }
@@ -233,7 +236,7 @@ impl Producer {
 }
 
 /// Sends batches to the leaders until none is left. After an error some may remain unsent. If a
-/// new producer id is needed, it is also stored in `fresh`.
+/// new producer id is needed, it is also stored in `fresh`, for partitions that later calls begin.
 async fn write(
     cluster: &mut Cluster,
     topic: &str,
@@ -264,6 +267,7 @@ async fn write(
 
         // The leader may have changed, so refresh the metadata before the retry.
         if let Some(error) = retriable_error {
+            // Wait for the backoff, and give up if the time for retries is over.
             if !pause.again().await {
                 return Err(error);
             }
@@ -310,6 +314,7 @@ async fn send_round(
     let mut started = Vec::new();
     for (leader, data) in leaders {
         let partitions: Vec<_> = data.iter().map(|(index, _)| *index).collect();
+        // Without a topic id, the request is sent in a version that names the topic.
         let request = produce::request((topic, TopicId::ZERO), data, REPLICATION_MS);
         let starting = async {
             let node = cluster.node(leader.ok_or_else(no_leader)?).await?;
@@ -323,6 +328,7 @@ async fn send_round(
     let mut responses = Vec::new();
     for (partitions, started) in started {
         let answer = match started {
+            // The connection is only held, so that it stays open until the response has come.
             Ok((_connection, answer)) => answer.wait().await,
             Err(error) => Err(error),
         };
@@ -393,9 +399,10 @@ impl PartitionQueue {
         let is_retriable = is_transient(&error);
         let failure = Failure::from(error);
 
-        // After these errors, and after any error that follows one of them, the batch may have been
-        // written. It can only be sent again as it is, or be given up with its producer id: another
-        // batch with its sequence number would be acknowledged as a duplicate, and lost.
+        // After these errors, and after any error that follows one of them (`unresolved_error`), the
+        // batch may have been written. It can only be sent again as it is, or be given up with its
+        // producer id: another batch with its sequence number would be acknowledged as a duplicate,
+        // and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if is_retriable || is_unclear || self.unresolved_error.is_some() {
             self.batches.push_front(batch);
@@ -407,7 +414,8 @@ impl PartitionQueue {
         }
 
         match code {
-            // The leader's state of this producer differs, as in a topic that was recreated.
+            // The leader's state of this producer differs, as in a topic that was recreated. Clearing
+            // the sequence makes `write` send the batch again under a new producer id.
             Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) => {
                 self.batches.push_front(batch);
                 self.sequence = None;

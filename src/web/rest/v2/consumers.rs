@@ -218,7 +218,8 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
         )));
     }
 
-    // Check the rights first, so that a user who may not see the group takes no slot.
+    // Check the rights first, by FindCoordinator, so that a user who may not see the group takes no
+    // slot.
     call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
 
     // Forget the instances that have ended, and take a slot within the broker's and the user's
@@ -234,6 +235,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     let instance_count = open.keys().filter(|(owner, ..)| owner == user).count();
     let slot = instances.take_slot(user, instance_count)?;
 
+    // The instance starts a new consumer for each subscription, and `connect` makes its Kafka client.
     let registry = call.shared.registry.clone();
     let caller = call.caller.clone();
     let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));
@@ -281,6 +283,7 @@ pub(super) async fn route(
     let key = key(call, group, name);
     let handle = instances.open.borrow().get(&key).cloned().ok_or_else(no_such_instance)?;
 
+    // The instance's connections act for the address that created it, and ACLs may name hosts.
     if handle.address != call.caller.address
         && rights_differ_by_host(&call.shared.registry, call.caller)
     {
@@ -406,7 +409,8 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
         .min(ANSWER_BYTES_MAX);
 
     let answer = handle.send(Command::Read { end: Instant::now() + wait, bytes_max })?;
-    // Release the request's concurrency slot: the consumer instance's mailbox already limits waiting reads.
+    // This call only waits from now on, so it stops counting among the user's concurrent calls. The
+    // instance's mailbox already limits how many reads can wait.
     call.ticket.release_slot();
     let answer = tokio::select! {
         biased;

@@ -43,6 +43,7 @@ pub(super) async fn produce(
     topic: &str,
     partition: Option<PartitionId>,
 ) -> Result<Answer, Failure> {
+    // The embedded format that the `Content-Type` names: binary, JSON, text, or a type of schema.
     let form = form(call)?;
     let Request {
         records: BoundedList(records),
@@ -69,7 +70,8 @@ pub(super) async fn produce(
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
     let now = call.shared.timestamp();
     let mut memory = EncodingMemory::begin(call.ticket.share.answers());
-    // `_memory` keeps the memory of the encoded records reserved until they are written.
+    // Encode on a worker thread. `_memory` keeps the memory of the encoded records reserved, within
+    // the user's share, until they are written.
     let (records, _memory) = schemas
         .source
         .work(move |job: &Job| {
@@ -139,7 +141,7 @@ async fn encoder(
     )))
 }
 
-/// Encodes all records, or fails with the number of the first that cannot be encoded.
+/// Encodes all records, or fails with the position, counted from 1, of the first that cannot be encoded.
 fn encode(
     records: &[Record],
     keys: &Encoder,
@@ -153,6 +155,7 @@ fn encode(
         let with_number = |failure: Failure| {
             Failure::new(failure.code, format!("Record {number}: {}", failure.message))
         };
+        // Fail if the records so far are too large together, or the time of `job` is up.
         memory.check(job).map_err(with_number)?;
         Ok(Outgoing {
             partition: record.partition.or(partition),

@@ -63,17 +63,19 @@ struct NewValue {
     value: String,
 }
 
-/// Answers a call for the settings of `owner`. `path` begins with `configs` or `configs:alter`, or
-/// for the whole cluster with `broker-configs` or `broker-configs:alter`.
+/// Answers a call for the settings of `owner`: a topic, a broker, or the cluster. `path` begins with
+/// `configs` or `configs:alter`, or for the cluster with `broker-configs` or `broker-configs:alter`.
 pub(super) async fn route(
     call: &Call<'_>,
     owner: Owner<'_>,
     path: &[&str],
 ) -> Result<Answer, Failure> {
     let links = Links::new(call);
+    // `kind` is the REST resource kind of these settings, and `place` has the owner's URL path.
     let (kind, place, segment) = owner.names();
     let mut client = call.client().await?;
     let cluster = client.cluster();
+    // Makes a list of changes that has just one.
     let single = |name: &str, value, operation: &str| {
         let change = Change { name: name.to_owned(), value, operation: Some(operation.to_owned()) };
         Changes { data: BoundedList(vec![change]), validate_only: None }

@@ -47,6 +47,8 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
         _ => return Err(Failure::missing("The consumer group")),
     };
 
+    // Begins the response for a list of resources of `kind`, whose URL is the group's followed by
+    // `name`. `finish_with` adds the resources.
     let list = |kind, name| links.list(kind, &group.place.only(name).path);
     match path {
         [] => Ok(group.to_json(links).into()),
@@ -147,6 +149,8 @@ impl Group {
             .iter()
             .find(|member| member.id == id)
             .ok_or_else(|| Failure::missing("The consumer"))?;
+        // A `Place` is the URL path and the resource name of a REST resource, and `links` turns it into
+        // full URLs. Here `place` is also used for a partition.
         let member_place = self.place.child("consumer", id);
         let assignment = |place: &TopicPartition| {
             let fields = json!({

@@ -27,6 +27,7 @@ pub(super) fn check_cluster(call: &Call<'_>, id: &str) -> Result<(), Failure> {
 
 /// Answers a call of version 3. `path` has the segments after `/v3`.
 pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
+    // `links` builds the URLs that each resource and each list of resources has in a response.
     let links = Links::new(call);
     // All other routes lie below `/clusters/ID`. In them, a dash stands for all brokers or topics.
     let path = match (call.method(), path) {

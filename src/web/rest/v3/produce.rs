@@ -117,7 +117,8 @@ pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failur
     Ok(Answer::json(207, &json!({"successes": successes, "failures": failures})))
 }
 
-/// Handles a streaming produce call: responds after the first records, and continues in a task of its own.
+/// Handles a streaming produce call: responds once the first records have arrived, and writes them
+/// and all later ones in a task of its own. A *group* is the records that are written together.
 pub(in crate::rest) async fn stream(
     call: &Call<'_>,
     topic: &str,
@@ -176,11 +177,13 @@ struct Group {
 }
 
 impl Stream {
-    /// Writes `group` and each following group, and sends a line for each record to `pieces`, until
-    /// the body ends or the client leaves. If too many bytes of answers are queued, it reads no
-    /// more until the client has taken them.
+    /// Writes `group`, the records that have arrived together, and then each following group. Sends a
+    /// line for each record to `pieces`, the channel of the response body, until the request body ends
+    /// or the client leaves. If too many bytes of answers are queued, it reads no more until the
+    /// client has taken them.
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
-        // The bytes of answers queued since the client last caught up, and their memory.
+        // `ahead` counts the bytes of answers queued since the client last caught up. `room` reserves
+        // their memory in the user's share, and replacing it releases that memory.
         let mut ahead = 0;
         let mut room = self.share.answers();
         loop {
@@ -212,7 +215,8 @@ impl Stream {
                 return;
             }
             if has_ended || !has_room {
-                // All slots of the channel are free when the client has taken all answers.
+                // Wait until the client has taken all answers: only then are all slots of the channel
+                // free.
                 let is_taken = pieces.reserve_many(GROUPS_AHEAD).await.is_ok();
                 if has_ended || !is_taken {
                     return;
@@ -274,6 +278,7 @@ impl Stream {
             }
 
             // Take the next record from the bytes that have arrived, and reserve its memory.
+            // `open_bytes` is the size of a record that has begun but is not complete.
             let mut rest = &self.unread[..];
             let object = self.splitter.take(&mut rest)?;
             self.unread.advance(self.unread.len() - rest.len());
@@ -328,9 +333,11 @@ async fn write(
     let mut client = shared.clients.lease(caller).await?;
     let (cluster, producer) = client.parts();
     let target = Target::find(cluster, topic).await?;
+    // `_memory` keeps the memory of the encoded records reserved until they are written.
     let (encoded, _memory) = encode_all(shared, caller, topic, records).await?;
 
-    // Send the records that could be encoded. `descriptions` keeps an entry for every record.
+    // Send the records that could be encoded. `descriptions` keeps an entry for every record: its
+    // failure, or what the answer says about its key and its value.
     let mut outgoing = Vec::new();
     let mut descriptions = Vec::with_capacity(encoded.len());
     for result in encoded {
@@ -366,8 +373,9 @@ async fn write(
 /// The record to write, and the descriptions of its key and value for the answer.
 type Encoded = (Outgoing, Vec<(Part, Value)>);
 
-/// Encodes records in runs, each limited by how many schemas may be held in memory at once. The
-/// returned `EncodingMemory` keeps the memory of the encoded records reserved.
+/// Encodes records in several runs. Each run first fetches the schemas of its records, and ends when
+/// these take `HELD_BYTES_MAX`, so that not all schemas are in memory at once. The returned
+/// `EncodingMemory` keeps the memory of the encoded records reserved.
 async fn encode_all(
     shared: &Shared,
     caller: &Caller,
@@ -424,8 +432,9 @@ impl Encoders<'_> {
         Ok((record, [key, value]))
     }
 
-    /// Returns the encoder that the fields of `data` ask for, or `None` if the record lacks this
-    /// part. Without a type, an id or a version, that is the latest schema of the subject.
+    /// Returns the encoder that the fields of `data` ask for, or `None` if the record lacks this key or
+    /// value. `data` may have a schema's text, which is then registered, or its id, or its version, or
+    /// a type without a schema, such as BINARY. With none of these, the subject's latest schema is used.
     async fn encoder_for(
         &mut self,
         part: Part,
@@ -487,6 +496,7 @@ fn encode(
     memory: &mut EncodingMemory,
     job: &Job,
 ) -> Result<Encoded, Failure> {
+    // Fail if the records so far are too large together, or the time of `job` is up.
     memory.check(job)?;
     let headers = record
         .headers

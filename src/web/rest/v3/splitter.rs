@@ -21,6 +21,7 @@ impl Splitter {
     pub(super) fn take(&mut self, piece: &mut &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         while let Some((&byte, rest)) = piece.split_first() {
             *piece = rest;
+            // Between objects, only white space and the bytes of a byte order mark may occur.
             if self.depth == 0 && byte != b'{' {
                 if byte.is_ascii_whitespace() || BOM.contains(&byte) {
                     continue;
@@ -33,7 +34,7 @@ impl Splitter {
                 return Err(too_long());
             }
 
-            // Count the braces, except those within strings.
+            // `open` collects the current object. Count the braces, except those within strings.
             self.open.push(byte);
             match (self.quoting.covers(byte), byte) {
                 (false, b'{') => self.depth += 1,

@@ -266,6 +266,7 @@ async fn partitions(call: &Call<'_>, name: &str, path: &[&str]) -> Result<Answer
     };
 
     let partition = find_partition(&topic, number(id)?)?;
+    // `place` has the partition's URL path, and `only` appends a segment to it.
     let place = Place::partition(name, partition.partition_index);
     match path {
         [] => Ok(partition_to_json(&links, name, partition).into()),
