@@ -175,8 +175,11 @@ impl Connection {
         let counter =
             TrafficCounter { address: address.to_owned(), traffic: settings.traffic.clone() };
         counter.count(Traffic::opened);
+        // The callers that wait for a response, by correlation id. It becomes `None` when the
+        // connection ends.
         let waiting: Waiting = Arc::new(Mutex::new(Some(HashMap::new())));
-        // The extra capacity is for requests that are sent without a permit.
+        // A permit limits the requests in flight. The extra capacity is for requests that are sent
+        // without one.
         let (outgoing, frames) = mpsc::channel(settings.in_flight_max.max(1) * 2 + 8);
         let futures: [Boxed<'static, ()>; 2] = [
             Box::pin(write_frames(write, frames, Arc::clone(&waiting), counter.clone())),
@@ -335,6 +338,7 @@ impl Connection {
         let (reply, bytes) = oneshot::channel();
         match self.waiting.lock().as_mut() {
             Some(waiting) => waiting.insert(correlation_id, reply),
+            // The connection has ended.
             None => return Err(closed().into()),
         };
 
@@ -509,7 +513,8 @@ pub(super) async fn read_frame(
 
     let mut frame = match spare {
         Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
-        // Untouched pages cost no memory. The extra capacity lets the next response fit too.
+        // The extra capacity lets a somewhat larger next response reuse this buffer. Pages that are
+        // never touched cost no memory.
         _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
         // A huge length is not trusted: the buffer grows only as the bytes arrive.
         _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),

@@ -128,7 +128,7 @@ pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answe
 
     let report = match response.unknown_tags.get(tag::MEMBERSHIP) {
         Some(bytes) => Report::decode(bytes),
-        // A node of Kafka, which counts as serving.
+        // The field is missing, so this node runs Kafka. It counts as serving.
         None => Some(Report { has_leader: response.controller_id >= 0, ..Report::default() }),
     };
 

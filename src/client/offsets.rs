@@ -131,6 +131,7 @@ async fn fetch_committed(
     let connection = cluster.group_coordinator(group).await?;
     let version = connection.version_up_to::<OffsetFetchRequest>(NAMED_VERSION_MAX)?;
     let mut request = offset_fetch(group, partitions, version);
+    // `require_stable` exists from version 7 on (KIP-447).
     request.require_stable = stable && version >= 7;
     let answer = connection.send(&request, version).await?;
     ClientError::check(answer.error_code, None)?;

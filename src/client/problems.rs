@@ -128,6 +128,7 @@ pub async fn with_services(
     partitions: Vec<DescribableLogDirTopic>,
 ) -> Vec<Problem> {
     let is_for_all = partitions.is_empty();
+    // The question travels in a tagged field of DescribeLogDirs, which Kafka's brokers ignore.
     let request =
         DescribeLogDirsRequest { topics: Some(partitions), unknown_tags: problems::question() };
 

@@ -122,7 +122,8 @@ impl Security {
         if let Some(login) = login {
             let mut requests = FirstRequests { stream: &mut stream, client_id, next_id: 0 };
             let session_ms = requests.log_in(login, host).await?;
-            // A lifetime of 0 means that the session does not expire.
+            // A lifetime of 0 means that the session does not expire. Otherwise the connection is
+            // replaced somewhat before its end, where Kafka's clients would authenticate again.
             let session =
                 u64::try_from(session_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
             used_up_at =

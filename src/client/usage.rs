@@ -123,10 +123,12 @@ pub async fn watch(
             let before = before.get(&client.identity).copied().unwrap_or(&unseen);
             clients.entry(client.identity.clone()).or_default().add(client, before, seconds);
         }
+        // The time since which all these brokers know every use of every topic.
         usage.since = usage.since.max(report.since);
     }
 
-    // `sent_on` marks a client that was redirected to another cluster.
+    // Without a topic, keep only the clients that are connected or active, and those that were
+    // redirected to another cluster (`sent_on`).
     clients.retain(|_, rates| {
         question.topic.is_some()
             || rates.connections > 0

@@ -163,6 +163,7 @@ pub async fn describe_classic(
 
     let name = group.group_id;
     let state = group.group_state;
+    // In a consumer group, the name of the chosen protocol is that of the assignor.
     let assignor = group.protocol_data;
     Ok(Group { name, state, assignor, coordinator, members: members.collect(), epochs: None })
 }

@@ -44,7 +44,8 @@ pub async fn metadata_with_hidden(cluster: &mut Cluster) -> Result<MetadataRespo
         return Ok(answer);
     }
 
-    // Kafka and earlier releases reveal hidden topics only in the lists of their log directories.
+    // Kafka and earlier releases of Vltava reveal hidden topics only in the responses to
+    // DescribeLogDirs. So ask all brokers for these, and take the topics that Metadata has left out.
     let brokers = Vec::from_iter(answer.brokers.iter().map(|broker| broker.node_id));
     let listed = log_dirs::describe_each(cluster, &brokers).await;
     let dirs = listed.into_iter().filter_map(|(_, dirs)| dirs.ok()).flatten();
@@ -54,7 +55,8 @@ pub async fn metadata_with_hidden(cluster: &mut Cluster) -> Result<MetadataRespo
     }
 
     if !others.is_empty() {
-        // Keep only those that are refused. The others were created or deleted in the meantime.
+        // Ask for them by name, and keep only those for which authorization fails. The others were
+        // created or deleted in the meantime.
         let others = cluster.metadata(Some(&Vec::from_iter(others)), false).await?.topics;
         answer.topics.extend(others.into_iter().filter(is_hidden));
     }

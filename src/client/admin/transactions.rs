@@ -36,6 +36,7 @@ pub async fn find_by_producer_ids(
     let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
     let mut transactions = BTreeMap::new();
     for id in cluster.node_ids().await? {
+        // This retries while one of the broker's transaction coordinators is still loading.
         let answer =
             cluster.ask_coordinators_of(id, &request, |response| response.error_code).await?;
         ClientError::check(answer.error_code, None)?;

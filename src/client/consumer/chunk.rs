@@ -114,7 +114,8 @@ impl Chunk {
                 aborting.insert(transaction.producer_id);
             }
 
-            // Brokers send whole stored batches: the first ones may lie before the fetch offset.
+            // Brokers send whole stored batches: the first ones may lie before the fetch offset. A
+            // control batch among these is still needed, since it may end an aborted transaction.
             if header.next_offset() <= self.position && !header.is_control() {
                 continue;
             }

@@ -160,6 +160,7 @@ impl ClassicMember {
         };
 
         let version = connection.version_of::<JoinGroupRequest>()?;
+        // The response comes only when all members have joined, so allow for the rebalance timeout.
         let joined = connection.send_within(&request, version, self.rebalance_wait()).await?;
         if joined.error_code == ErrorCode::MemberIdRequired.code() {
             // The next attempt uses the id that the coordinator has assigned.
@@ -202,7 +203,7 @@ impl ClassicMember {
         let version = connection.version_of::<SyncGroupRequest>()?;
         let synced = connection.send_within(&request, version, self.rebalance_wait()).await?;
         ClientError::check(synced.error_code, None)?;
-        // The leader has left this member out.
+        // An empty assignment means that the group's leader has left this member out.
         if synced.assignment.is_empty() {
             return Ok(Vec::new());
         }
@@ -365,8 +366,8 @@ impl ClassicMember {
             }
         }
 
-        // Remember the other members' topics, so that a change of their partitions causes a
-        // rebalance.
+        // Only the leader can see that a topic of other members has got more partitions. So remember
+        // their partition counts, and a change will cause a rebalance.
         counts.retain(|topic, _| !self.topics.contains(topic));
         self.topics_of_others = counts;
 

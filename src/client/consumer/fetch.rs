@@ -31,6 +31,7 @@ impl Consumer {
 
         let mut leaders: BTreeMap<NodeId, Positions> = BTreeMap::new();
         for (partition, position) in &self.positions {
+            // Only a position `At` has an offset. It comes with the epoch of the record before it.
             if let Position::At(offset, epoch) = *position
                 && let Some(leader) = self.cluster.leader(&partition.topic, partition.partition)
                 && !self.fetching.contains_key(&leader)
@@ -44,6 +45,8 @@ impl Consumer {
                 Ok(()) => {
                     self.fetching.insert(leader, asked);
                 }
+                // After a transient error, leave these partitions until the metadata names their
+                // leaders again. Any other error is returned.
                 Err(error) => self.skip_until_refresh(asked.keys(), error)?,
             }
         }
@@ -125,6 +128,7 @@ impl Consumer {
         }
 
         if let Err(error) = ClientError::check(partition.error_code, None) {
+            // After a transient error, leave the partition until the metadata names its leader again.
             return self.skip_until_refresh([&topic_partition], error);
         }
 
@@ -147,6 +151,7 @@ impl Consumer {
         if end > offset {
             self.positions
                 .insert(chunk.partition.clone(), Position::At(end, chunk.epoch_before(end)));
+            // The next fetch lists first the partitions that have gone longest without records.
             self.served.insert(chunk.partition.clone(), Instant::now());
             self.buffered_bytes += chunk.size();
             self.buffer.push_back(chunk.without(aborted));

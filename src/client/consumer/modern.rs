@@ -192,7 +192,8 @@ impl ModernMember {
         self.is_reported = false;
     }
 
-    /// Applies the new assignment, and returns its partitions.
+    /// Applies the new assignment, which the coordinator has sent as `target`, and returns its
+    /// partitions.
     ///
     /// Leaves out the topics whose ids are not in the metadata yet. The next heartbeat reports that
     /// they are missing, and the coordinator assigns them again.
@@ -214,7 +215,8 @@ impl ModernMember {
         self.owned.retain(|id, _| is_known(id, cluster));
         self.target = None;
 
-        // Report a complete assignment at once. Otherwise give the metadata time to catch up.
+        // Have the next heartbeat report the owned partitions: at once if the assignment is complete,
+        // and otherwise after a pause in which the metadata can catch up.
         self.is_reported = false;
         let is_complete = self.owned.len() == assigned_topics;
         self.next_heartbeat = Instant::now() + if is_complete { Duration::ZERO } else { RETRY };
@@ -245,6 +247,7 @@ impl ModernMember {
     /// member joins or the coordinator may not know them. Otherwise these fields are null for
     /// "unchanged".
     fn request(&self, version: i16) -> ConsumerGroupHeartbeatRequest {
+        // In this protocol, `generation_id` holds the member epoch.
         let is_joining = self.committer.generation_id == JOINING;
         let is_full = is_joining || !self.is_reported;
         let owned = self.owned.iter().map(|(id, partitions)| TopicPartitions {

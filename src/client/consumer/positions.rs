@@ -96,6 +96,7 @@ impl Consumer {
                 match offset {
                     // A negative offset: no record is as recent as the timestamp, so start at the log's end.
                     Ok(..0) => self.seek(partition, Position::Time(LATEST)),
+                    // The leader epoch of the record before this offset is unknown, hence -1.
                     Ok(offset) => self.seek(partition, Position::At(offset, -1)),
                     Err(error) => self.skip_until_refresh([&partition], error)?,
                 }

@@ -49,7 +49,8 @@ impl Consumer {
     pub(super) async fn assign(&mut self) -> Result<(), ConsumerError> {
         self.found = self.find_partitions().await?;
 
-        // A consumer that names its own partitions does not join, even if it has a group.
+        // Only a subscription to topics, by their names or by a pattern (`Include`), joins the group. A
+        // consumer that names its own partitions does not, even if it has a group.
         let settings = &self.settings;
         let subscribes = matches!(
             settings.subject,
@@ -107,6 +108,7 @@ impl Consumer {
                 let partitions = vec![TopicPartition::new(topic.clone(), partition)];
                 Found { topics: vec![topic], partitions }
             }
+            // `Whole` reads all partitions of a topic, without a group.
             Subject::Topic(topic) | Subject::Whole(topic, _) => {
                 let topics = vec![topic];
                 Found { partitions: self.fetch_partitions(Some(topics.clone())).await?, topics }

@@ -142,8 +142,8 @@ fn add_losses(
 
 /// Sends the changes in `waiting`, at most `size` in one request, and returns each topic's result.
 ///
-/// A change that the broker refuses to take together with others is queued again. With
-/// `validate_only`, nothing is changed.
+/// A broker may refuse to take a change together with others, which it says with the error message
+/// `SEND_ALONE`. Such a change is queued again. With `validate_only`, nothing is changed.
 pub async fn send(
     cluster: &mut Cluster,
     mut waiting: VecDeque<AlterConfigsResource>,
@@ -185,8 +185,8 @@ pub async fn send(
             results.insert(resource.resource_name, result);
         }
 
-        // The broker has refused every change of this request, as an earlier release does with any
-        // request that has several. Send the rest one by one.
+        // Every change of this request was queued again. An earlier release of Vltava does that with any
+        // request that has several, so send the rest one by one.
         if waiting.len() == unsent + sent {
             size = 1;
         }

@@ -97,7 +97,8 @@ impl<T> Batch<T> {
         if let Contents::Sealed(bytes) = &self.contents
             && self.sequence != sequence
         {
-            // The sequence is part of the encoded batch, so its records must be encoded again.
+            // The sequence is part of the encoded batch, so its records must be encoded again. The range
+            // takes them all, as the batch has one of the caller's tags for each record.
             self.contents = reopen(bytes, 0..self.tags.len());
         }
         self.sequence = sequence;
@@ -193,8 +194,9 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Appends a record to the open batch, and closes the batch if it is full. `weight` is the
-    /// space that the record takes in the producer's buffer.
+    /// Appends a record to the open batch, and closes the batch if it is full. `weight` is the space
+    /// that the record takes in the producer's buffer. `tag` is the caller's value that comes back with
+    /// the record's outcome. Returns by how many bytes the batch has grown, and whether it is full.
     pub(super) fn push(
         &mut self,
         record: &Record<'_>,
@@ -202,12 +204,14 @@ impl<T> Queue<T> {
         tag: T,
         settings: &Settings,
     ) -> Pushed {
-        // An oversized record must not make other records fail with it.
+        // The broker refuses a batch as a whole. So a record that would take the open batch beyond
+        // `max.request.size` begins a new one, and does not make the other records fail with it.
         if self.open.as_ref().is_some_and(|open| open.size() + weight > settings.request_bytes_max)
         {
             self.close();
         }
 
+        // The number of the partition's next record, with which a new batch begins.
         let number = self.next_number;
         let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
         let size = batch.push(record, tag);

@@ -197,6 +197,7 @@ impl<T: Send + 'static> Producer<T> {
             return Err(self.too_large(size));
         }
         let index = self.choose_partition(&record);
+        // A transactional producer gets its id only from `init_transactions`, which must come first.
         if self.id_and_epoch.is_none() && self.settings.transactional_id.is_some() {
             return Err(self.uninitialised(index));
         }
@@ -204,6 +205,7 @@ impl<T: Send + 'static> Producer<T> {
             self.wait_for_room(size).await?;
         }
 
+        // Each partition has a queue, so this always finds one.
         let Some(queue) = self.queues.get_mut(index) else { return Ok(()) };
         let Pushed { bytes, is_full } = queue.push(&record, size, tag, &self.settings);
         // Records without a key stay with one partition for a number of bytes (sticky partitioning).
@@ -279,9 +281,11 @@ impl<T: Send + 'static> Producer<T> {
         // Close the batches that have waited for `linger.ms`, and find when the next one will have.
         let next_linger_end =
             self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger)).min();
+        // Batches that have passed `delivery.timeout.ms` fail. Return, so that the caller sees that.
         if self.expire_batches() {
             return;
         }
+        // The metadata is stale after an error, or if a batch has lacked a leader for too long.
         if self.is_stale() {
             self.refresh().await;
             self.take_responses().await;
@@ -291,12 +295,14 @@ impl<T: Send + 'static> Producer<T> {
         self.send_ready_batches();
         let wake = next_linger_end.into_iter().chain(until).min();
         if wake.is_none() && self.requests.is_empty() {
-            // Nothing is in flight: the batches that are ready have no leader.
+            // Nothing is in flight and nothing lingers, so a wait would never end. Any batch that is
+            // ready has no leader: have the next call refresh the metadata.
             self.stale = true;
             return;
         }
 
-        // Wait for a response, or until the earliest deadline.
+        // Wait for a response, or until the earliest deadline. `leaderless` is the time since which a
+        // batch has had no leader, and `LEADERLESS` later the metadata must be refreshed.
         let leaderless_deadline = self.leaderless.map(|since| since + LEADERLESS);
         let wake = wake.into_iter().chain(leaderless_deadline).min();
         let sleep = async {

@@ -52,10 +52,12 @@ impl<T: Send + 'static> Producer<T> {
                     continue;
                 }
                 let Some(leader) = self.reachable_leader(index) else {
+                    // Note since when a batch lacks a leader. `poll` refreshes the metadata if that lasts.
                     self.leaderless.get_or_insert_with(Instant::now);
                     continue;
                 };
-                // Sending without a connection would only cost the batch an attempt.
+                // Sending without a connection would only cost the batch an attempt. Marking the metadata
+                // as stale makes `poll` refresh it and connect again.
                 if !self.connections.get(&leader).is_some_and(|connection| connection.is_open()) {
                     self.stale = true;
                     return;
@@ -94,6 +96,7 @@ impl<T: Send + 'static> Producer<T> {
     /// Sends the next batch of each of these partitions in one request.
     fn send_request(&mut self, leader: NodeId, indexes: &[usize]) {
         let transactional_id = self.settings.transactional_id.clone();
+        // With transaction version 2, the first write opens the transaction.
         self.in_transaction |= transactional_id.is_some();
 
         let mut batches = Vec::new();
@@ -113,6 +116,7 @@ impl<T: Send + 'static> Producer<T> {
         let acks = self.settings.acks;
         let request = produce::request(topic, data, self.settings.timeout_ms);
         let request = ProduceRequest { transactional_id, acks, ..request };
+        // A batch has one of the caller's tags for each record.
         let records: usize = batches.iter().map(|batch| batch.tags.len()).sum();
         self.metrics.meters.records_per_request.record(Instant::now(), records as f64);
         *self.in_flight.entry(leader).or_default() += 1;
@@ -168,8 +172,9 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     /// Handles the `outcome` of one attempt to send a batch: the offset of its first record, or an error.
-    /// A batch that may be retried is queued again, split in two if it was too large. Otherwise the
-    /// outcome is final, and goes to the caller.
+    /// A batch that may be retried is queued again. If it was too large and has several records, each
+    /// with one entry in `tags`, it is split in two. Otherwise the outcome is final, and goes to the
+    /// caller.
     fn complete_batch(&mut self, mut batch: Batch<T>, outcome: Result<Offset, ClientError>) {
         let Some(queue) = self.queues.get_mut(usize::try_from(batch.partition).unwrap_or(0)) else {
             return;
@@ -194,7 +199,8 @@ impl<T: Send + 'static> Producer<T> {
             }
             Err(error) if may_resend && self.settings.may_retry(&batch, &error) => {
                 // An out-of-order batch was refused only because of an earlier one, so the attempt does
-                // not count. Any other error may mean a new leader, so refresh the metadata.
+                // not count. Any other error may mean a new leader, so set `stale`, which holds back all
+                // sending until the metadata is refreshed. A transactional producer does so in both cases.
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
                 if batch.out_of_order {
                     batch.attempts -= 1;
