@@ -247,9 +247,9 @@ impl Cluster {
             let mut seen = HashSet::new();
             addresses.retain(|address| seen.insert(address.clone()));
             match self.connect_first(addresses).await {
-                // `deadline` is the time allowed for retries, and zero means a single attempt. Nothing
-                // is logged then, because the caller reports the error itself, and may try again for
-                // days.
+                // `deadline` is the time allowed for retries, and zero means a single attempt.
+                // Nothing is logged then, because the caller reports the error itself, and may try
+                // again for days.
                 Err(error) if !is_final(&error) && self.deadline.is_zero() => {}
                 Err(error) if !is_final(&error) => tracing::warn!(%error, "no node answers"),
                 // Success, or a refused login or certificate, which a retry would not change.
@@ -325,8 +325,8 @@ impl Cluster {
     ) -> Vec<(NodeId, Result<R::Response, ClientError>)> {
         let asking = ids.iter().map(|id| {
             let address = self.nodes.get(id).map(Node::address).unwrap_or_default();
-            // Take the connection out of the pool. It is put back only after a response. One on which a
-            // response is overdue (`is_late`) is not used, as its node may be gone.
+            // Take the connection out of the pool. It is put back only after a response. One on
+            // which a response is overdue (`is_late`) is not used, as its node may be gone.
             let open = self
                 .connections
                 .remove(&address)

@@ -52,9 +52,9 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
         }
     }
 
-    // Take a current answer if there is one, and add the events that only the others have. An answer
-    // is current if its broker has just compared its history with the active controller's. An event is
-    // identified by the process that has recorded it (`run`), and its `number` there.
+    // Take a current answer if there is one, and add the events that only the others have. An
+    // answer is current if its broker has just compared its history with the active controller's.
+    // An event is identified by the process that has recorded it (`run`), and its `number` there.
     answers.sort_by_key(|answer| answer.is_current);
     let mut best = answers.pop().ok_or(failure)?;
     best.events.extend(answers.into_iter().flat_map(|answer| answer.events));

@@ -24,7 +24,8 @@ pub(super) fn objections(
     draft: &Draft,
     earlier: &[&Arc<Version>],
 ) -> Result<Vec<String>, Fault> {
-    // `validateFields` adds checks of the fields, and of the field names that a subject has reserved.
+    // `validateFields` adds checks of the fields, and of the field names that a subject has
+    // reserved.
     let validates_fields = settings.flag("validateFields") == Some(true);
     let mut reasons = Vec::new();
     if validates_fields {

@@ -334,9 +334,9 @@ impl<'a> Masker<'a> {
     }
 
     /// Returns whether an `earlier` header with a schema id would mask `data` differently from
-    /// `served`, the result for the `last` header. The value must then be emptied. A record can have
-    /// several such headers, and any may be the right one: an application that forwards headers may
-    /// add the old ones before or after the one from its serializer.
+    /// `served`, the result for the `last` header. The value must then be emptied. A record can
+    /// have several such headers, and any may be the right one: an application that forwards
+    /// headers may add the old ones before or after the one from its serializer.
     pub fn header_conflicts(
         &mut self,
         earlier: &[u8],
@@ -424,8 +424,8 @@ impl<'a> Masker<'a> {
             return true;
         }
 
-        // `verdict` is `None` if the key fits no plan. If it certainly has a schema, it is then hidden
-        // if any version related to that schema (its family) may hide anything.
+        // `verdict` is `None` if the key fits no plan. If it certainly has a schema, it is then
+        // hidden if any version related to that schema (its family) may hide anything.
         let is_certain = is_own_id || header.is_some();
         let verdict =
             self.runner.key_has_hidden(meaning.plans(side, &frame), header, data, is_certain);

@@ -262,8 +262,8 @@ impl Draft {
 
     /// Returns the first of `versions` that has this schema, with the same contract: the same type,
     /// metadata and rules. Texts are compared first, so that stored schemas are parsed only if none
-    /// has the very same text. `former_text` is the text that Confluent's registry would have stored
-    /// for this schema, if it differs.
+    /// has the very same text. `former_text` is the text that Confluent's registry would have
+    /// stored for this schema, if it differs.
     pub(super) fn find<'a>(
         &self,
         scope: Scope<'_>,

@@ -133,8 +133,8 @@ impl<'a> Side<'a> {
         let mut meanings = vec![version];
         for other in self.state.with_id(version.id) {
             let (context, bare) = names::split(&other.subject);
-            // The context `TAGS` only adds tags to other subjects. For records from a mirror link with
-            // a context of its own, only the contexts under that one count.
+            // The context `TAGS` only adds tags to other subjects. For records from a mirror link
+            // with a context of its own, only the contexts under that one count.
             let is_other_context = ![version.context(), names::TAGS].contains(&context)
                 && context.starts_with(self.context());
             if !is_other_context {
@@ -216,14 +216,15 @@ impl<'a> Side<'a> {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
         let is_number = matches!(id, SchemaId::Id(_));
-        // For a record from a mirror, the reader waits while this registry may lack its schema or tags.
+        // For a record from a mirror, the reader waits while this registry may lack its schema or
+        // tags.
         self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
 
         let bytes_before = family.bytes();
         let content = &version.content;
-        // A plan of Protobuf or JSON covers all versions of its family that have its format. An Avro
-        // plan covers just one schema, and equal contents may refer to different schemas in two
-        // contexts.
+        // A plan of Protobuf or JSON covers all versions of its family that have its format. An
+        // Avro plan covers just one schema, and equal contents may refer to different schemas in
+        // two contexts.
         let differs = |other: &&&Version| {
             if content.kind == AVRO {
                 other.content != *content || !content.references.is_empty()
@@ -283,8 +284,8 @@ impl<'a> Side<'a> {
             ));
         }
 
-        // The mirror's schema sync stores a list of the source's versions that this registry lacks. If
-        // that list is cut off, any version may be missing.
+        // The mirror's schema sync stores a list of the source's versions that this registry lacks.
+        // If that list is cut off, any version may be missing.
         let Some(comparison) = self.comparison() else { return Ok(()) };
         if comparison.is_cut_off {
             return Err(format!("thousands of schemas of the cluster {cluster} are missing"));

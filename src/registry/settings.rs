@@ -39,8 +39,8 @@ impl Settings {
     /// is refused, unless it is null or repeats the value that another registry has stored.
     pub(super) fn change(&mut self, body: &Object) -> Result<(), Fault> {
         let is_given = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
-        // `validateNewSchemas` and the earlier `validateNames` are one setting, so a new value under
-        // either name replaces both.
+        // `validateNewSchemas` and the earlier `validateNames` are one setting, so a new value
+        // under either name replaces both.
         if VALIDATE_NEW.iter().any(|name| body.contains_key(*name)) {
             self.0.retain(|name, _| !VALIDATE_NEW.contains(&name.as_str()));
         }
@@ -49,7 +49,8 @@ impl Settings {
             let value = match name {
                 // The level is `compatibility` (`LEVEL_SENT`) in a PUT, and `compatibilityLevel`
                 // (`LEVEL`) in the response to a GET. Clients send such a response back, some with
-                // both names. Then the one that is not null counts, and `compatibility` if both are set.
+                // both names. Then the one that is not null counts, and `compatibility` if both are
+                // set.
                 LEVEL if !is_given(LEVEL) || is_given(LEVEL_SENT) => continue,
                 LEVEL_SENT if !is_given(LEVEL_SENT) && is_given(LEVEL) => continue,
                 LEVEL | LEVEL_SENT => parse_keyword(body, name, &LEVELS, "compatibility level")?,

@@ -102,17 +102,17 @@ impl State {
             return Ok(());
         }
 
-        // Caches compare `revision` by its address, so a new allocation tells them that the state has
-        // changed.
+        // Caches compare `revision` by its address, so a new allocation tells them that the state
+        // has changed.
         self.revision = Arc::default();
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             self.remove(&key, raw);
             return Ok(());
         };
 
-        // The topic may have been written by Redpanda, whose nodes race to write the record with the
-        // next number `seq`. The loser's record stays in the topic with a number that is already
-        // taken, and is ignored. Only its key is noted, so that it can get a tombstone.
+        // The topic may have been written by Redpanda, whose nodes race to write the record with
+        // the next number `seq`. The loser's record stays in the topic with a number that is
+        // already taken, and is ignored. Only its key is noted, so that it can get a tombstone.
         let sequence = fields.get("seq").and_then(Value::as_i64);
         if sequence.is_some() && sequence <= self.sequence && matches!(key, Key::Schema(..)) {
             self.note_spelling(key, raw);
@@ -134,8 +134,8 @@ impl State {
             self.bytes += weight;
             self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
         }
-        // Compaction compares the bytes of keys, and registries serialize one key in different ways.
-        // Note this way, so that a deletion can write a tombstone for it.
+        // Compaction compares the bytes of keys, and registries serialize one key in different
+        // ways. Note this way, so that a deletion can write a tombstone for it.
         self.note_spelling(key, raw);
         Ok(())
     }

@@ -72,8 +72,8 @@ impl<'a> TopicSchemas<'a> {
     /// # Errors
     /// The reason why the id names no schema of this topic. That takes little time, and parsing may take long.
     pub fn find(&self, frame: &Frame<'_>) -> Result<TopicSchema, Unusable> {
-        // The look-up of ids is shared with masking, whose `Side` is the keys or the values of a topic
-        // under one strategy. Nothing is masked here, so its cache of plans is a throwaway.
+        // The look-up of ids is shared with masking, whose `Side` is the keys or the values of a
+        // topic under one strategy. Nothing is masked here, so its cache of plans is a throwaway.
         let masks = &Masks::default();
         let by_topic = self.side(masks, Strategy::Topic);
         let version_by =
@@ -96,9 +96,9 @@ impl<'a> TopicSchemas<'a> {
         let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
         by_topic.check_origin(by_number, &by_topic.family(&[version])).map_err(unusable)?;
 
-        // A guid is certain, but a numeric id is only a guess in two cases. It may mean another schema
-        // in another context. Or it was found only under the record's name, a subject that any topic
-        // may use, although this topic has another strategy.
+        // A guid is certain, but a numeric id is only a guess in two cases. It may mean another
+        // schema in another context. Or it was found only under the record's name, a subject that
+        // any topic may use, although this topic has another strategy.
         let has_rival =
             by_topic.meanings(version).iter().any(|other| other.content != version.content);
         let is_unrelated = strategy == Strategy::Record && self.strategy != strategy;

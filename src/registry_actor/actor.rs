@@ -136,7 +136,8 @@ impl Changes {
             // A failure is uncertain if the change may have been written all the same.
             was_uncertain |= failure.is_uncertain;
             let may_retry = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
-            // Give up early if the deadline leaves too little time for the pause and another attempt.
+            // Give up early if the deadline leaves too little time for the pause and another
+            // attempt.
             if !may_forward || !may_retry || Instant::now() + 2 * backoff.delay() >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
             }

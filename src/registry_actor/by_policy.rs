@@ -69,9 +69,9 @@ impl<'a> Asker<'a> {
 }
 
 /// Asks Open Policy Agent for the decisions that earlier evaluations of `call` needed but did not
-/// have. These are the entries of `call.verdicts` without a value. Returns whether there were any, in
-/// which case the request must be evaluated again. The error is the HTTP response for the case that
-/// the agent gives no decision.
+/// have. These are the entries of `call.verdicts` without a value. Returns whether there were any,
+/// in which case the request must be evaluated again. The error is the HTTP response for the case
+/// that the agent gives no decision.
 pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, Answer> {
     let Some(asker) = Asker::new(context, &call.caller, CLIENT_ID) else { return Ok(false) };
     let lacking: Vec<_> = {

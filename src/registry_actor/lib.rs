@@ -192,8 +192,8 @@ impl Registry {
         }
 
         // Wait for the user's turn, so that one user has only one change with the writer at a time.
-        // `changes` has one slot for each user: start with an empty claim, and wait until it gets that
-        // slot. The turn lasts until this function returns.
+        // `changes` has one slot for each user: start with an empty claim, and wait until it gets
+        // that slot. The turn lasts until this function returns.
         let mut turn = store.changes.empty(&effort::share(&call.caller, &self.0).user);
         turn.wait_for(1).await;
 
@@ -217,9 +217,9 @@ impl Registry {
         Ok(answer)
     }
 
-    /// Creates a Kafka client that acts with the permissions of the HTTP client `caller`. Each of its
-    /// connections goes to a broker's inter-broker listener, and then takes on the identity of the
-    /// caller (`acts_for`).
+    /// Creates a Kafka client that acts with the permissions of the HTTP client `caller`. Each of
+    /// its connections goes to a broker's inter-broker listener, and then takes on the identity of
+    /// the caller (`acts_for`).
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
         let config = self.0.config.load();
         let protocol = config.security_protocol(&config.inter_broker_listener_name());

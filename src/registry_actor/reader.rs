@@ -155,7 +155,8 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
             let at_least_one_batch = true;
             let read = view.read(from, READ_BYTES as usize, at_least_one_batch, end);
             let slice = read.map_err(|error| match error.code() {
-                // Tell the replica of the damage, so that it can hand over to another or be repaired.
+                // Tell the replica of the damage, so that it can hand over to another or be
+                // repaired.
                 ErrorCode::CorruptMessage => replica.report_damage(from, &error),
                 code => code,
             })?;
@@ -167,8 +168,8 @@ async fn read_here(context: &Context, place: Place, from: Offset) -> Result<Byte
     };
 
     if batches.is_empty() {
-        // The registry's own writer signals `appended`. Records from ordinary producers come without
-        // a signal, and are picked up after the timeout.
+        // The registry's own writer signals `appended`. Records from ordinary producers come
+        // without a signal, and are picked up after the timeout.
         let _ = timeout(Duration::from_millis(WAIT_MS.into()), context.schemas.appended.notified())
             .await;
     }
@@ -232,8 +233,8 @@ async fn offset(
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         let view = replica.view().await?;
-        // For the end offset, confirm that this broker still leads: a leader that was replaced without
-        // knowing it lacks the changes that the new leader has written.
+        // For the end offset, confirm that this broker still leads: a leader that was replaced
+        // without knowing it lacks the changes that the new leader has written.
         if timestamp != EARLIEST && !replica.still_leads().await {
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }

@@ -134,11 +134,11 @@ impl<'a> Acls<'a> {
         if names::validate(topic).is_ok() { Some(topic) } else { None }
     }
 
-    /// Records a decision in the authorizer's log and the audit log, and counts it in the metrics of
-    /// the policy (Open Policy Agent), if one is in use.
+    /// Records a decision in the authorizer's log and the audit log, and counts it in the metrics
+    /// of the policy (Open Policy Agent), if one is in use.
     ///
-    /// The evaluation of a request cannot wait for the policy. If it needs a decision that is not known
-    /// yet, it is repeated later. Such an incomplete evaluation records nothing.
+    /// The evaluation of a request cannot wait for the policy. If it needs a decision that is not
+    /// known yet, it is repeated later. Such an incomplete evaluation records nothing.
     fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
         if self.is_incomplete() {
             return;
@@ -252,7 +252,8 @@ impl Rights for Acls<'_> {
             return rule.is_allowed();
         };
 
-        // Otherwise the operation is checked on the topic resource `/subjects/S`, as the header says.
+        // Otherwise the operation is checked on the topic resource `/subjects/S`, as the header
+        // says.
         let operation = match need {
             Need::Read => Operation::Describe,
             Need::Write => Operation::Write,

@@ -65,8 +65,8 @@ impl Place {
             },
             () = moved => "the leader has changed".to_owned(),
         };
-        // Close the connection and discard what is still unsent. Otherwise a broker that hangs could
-        // get the request much later.
+        // Close the connection and discard what is still unsent. Otherwise a broker that hangs
+        // could get the request much later.
         pool.give_up(&address);
         Err(ApiError::new(ErrorCode::NetworkException, why))
     }

@@ -42,10 +42,10 @@ impl Writer {
     /// Decides a change, which means to work out its answer and its records, and commits these. The
     /// result has the answer and the offset up to which the topic must be read to see the change.
     ///
-    /// All other changes wait while the writer is held, so only a *light* change, within small limits
-    /// of time and size, is decided here. For any other this returns [`Step::Heavy`] with the latest
-    /// state. The caller then decides it without the writer, and calls again with the result in
-    /// `decided`. That is reused if the state that it was made on is still the latest.
+    /// All other changes wait while the writer is held, so only a *light* change, within small
+    /// limits of time and size, is decided here. For any other this returns [`Step::Heavy`] with
+    /// the latest state. The caller then decides it without the writer, and calls again with the
+    /// result in `decided`. That is reused if the state that it was made on is still the latest.
     pub(crate) async fn write(
         &mut self,
         context: &Arc<Context>,
@@ -108,9 +108,9 @@ impl Writer {
         Ok(Step::Done(outcome.answer, end))
     }
 
-    /// Makes sure that the registry state includes the whole log, and that each deleted record has a
-    /// tombstone which compaction will match. Returns the leader's replica, and that state: the store
-    /// may have another one a moment later.
+    /// Makes sure that the registry state includes the whole log, and that each deleted record has
+    /// a tombstone which compaction will match. Returns the leader's replica, and that state: the
+    /// store may have another one a moment later.
     pub(crate) async fn prepare(
         &mut self,
         context: &Context,
@@ -130,8 +130,8 @@ impl Writer {
             if !records.is_empty() {
                 let batch = batch(context, &replica, &records)?;
                 let committed = self.commit(place, &replica, batch, records.len()).await;
-                // Return only the error, without the flag that the outcome is uncertain. That flag is
-                // about the caller's own change, which has certainly not been written.
+                // Return only the error, without the flag that the outcome is uncertain. That flag
+                // is about the caller's own change, which has certainly not been written.
                 committed.map_err(|failure| failure.error)?;
             }
 
@@ -146,8 +146,8 @@ impl Writer {
             }
 
             // Another registry may have serialized a key in other bytes than its tombstone has.
-            // Compaction would then keep the record and remove the tombstone, and the deleted schema
-            // would come back. Write tombstones with the same bytes, and read again.
+            // Compaction would then keep the record and remove the tombstone, and the deleted
+            // schema would come back. Write tombstones with the same bytes, and read again.
             records = loaded.state.repairs();
             if records.is_empty() {
                 return Ok((replica, loaded));

@@ -32,8 +32,8 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the schema id from the header if there is one, and else from the start of `data`, which
-    /// is the record's key or value.
+    /// Reads the schema id from the header if there is one, and else from the start of `data`,
+    /// which is the record's key or value.
     pub fn read(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, SchemaError> {
         let place = if header.is_some() { "the header with the schema id" } else { "the data" };
         let bytes = header.unwrap_or(data);

@@ -174,7 +174,8 @@ impl Gateway {
             Box::pin(self.call_registry(head, upload, caller, &mut ticket)).await
         };
         let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
-        // The response keeps the ticket until it is sent. The user's share may lack the memory for it.
+        // The response keeps the ticket until it is sent. The user's share may lack the memory for
+        // it.
         ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))
     }
 

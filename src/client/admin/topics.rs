@@ -45,7 +45,8 @@ pub async fn metadata_with_hidden(cluster: &mut Cluster) -> Result<MetadataRespo
     }
 
     // Kafka and earlier releases of Vltava reveal hidden topics only in the responses to
-    // DescribeLogDirs. So ask all brokers for these, and take the topics that Metadata has left out.
+    // DescribeLogDirs. So ask all brokers for these, and take the topics that Metadata has left
+    // out.
     let brokers = Vec::from_iter(answer.brokers.iter().map(|broker| broker.node_id));
     let listed = log_dirs::describe_each(cluster, &brokers).await;
     let dirs = listed.into_iter().filter_map(|(_, dirs)| dirs.ok()).flatten();

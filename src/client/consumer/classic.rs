@@ -366,8 +366,8 @@ impl ClassicMember {
             }
         }
 
-        // Only the leader can see that a topic of other members has got more partitions. So remember
-        // their partition counts, and a change will cause a rebalance.
+        // Only the leader can see that a topic of other members has got more partitions. So
+        // remember their partition counts, and a change will cause a rebalance.
         counts.retain(|topic, _| !self.topics.contains(topic));
         self.topics_of_others = counts;
 

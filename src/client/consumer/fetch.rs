@@ -128,7 +128,8 @@ impl Consumer {
         }
 
         if let Err(error) = ClientError::check(partition.error_code, None) {
-            // After a transient error, leave the partition until the metadata names its leader again.
+            // After a transient error, leave the partition until the metadata names its leader
+            // again.
             return self.skip_until_refresh([&topic_partition], error);
         }
 

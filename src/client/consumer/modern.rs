@@ -215,8 +215,8 @@ impl ModernMember {
         self.owned.retain(|id, _| is_known(id, cluster));
         self.target = None;
 
-        // Have the next heartbeat report the owned partitions: at once if the assignment is complete,
-        // and otherwise after a pause in which the metadata can catch up.
+        // Have the next heartbeat report the owned partitions: at once if the assignment is
+        // complete, and otherwise after a pause in which the metadata can catch up.
         self.is_reported = false;
         let is_complete = self.owned.len() == assigned_topics;
         self.next_heartbeat = Instant::now() + if is_complete { Duration::ZERO } else { RETRY };

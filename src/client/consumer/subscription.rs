@@ -49,8 +49,8 @@ impl Consumer {
     pub(super) async fn assign(&mut self) -> Result<(), ConsumerError> {
         self.found = self.find_partitions().await?;
 
-        // Only a subscription to topics, by their names or by a pattern (`Include`), joins the group. A
-        // consumer that names its own partitions does not, even if it has a group.
+        // Only a subscription to topics, by their names or by a pattern (`Include`), joins the
+        // group. A consumer that names its own partitions does not, even if it has a group.
         let settings = &self.settings;
         let subscribes = matches!(
             settings.subject,

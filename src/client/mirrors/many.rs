@@ -185,8 +185,8 @@ pub async fn send(
             results.insert(resource.resource_name, result);
         }
 
-        // Every change of this request was queued again. An earlier release of Vltava does that with any
-        // request that has several, so send the rest one by one.
+        // Every change of this request was queued again. An earlier release of Vltava does that
+        // with any request that has several, so send the rest one by one.
         if waiting.len() == unsent + sent {
             size = 1;
         }

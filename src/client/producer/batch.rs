@@ -97,8 +97,8 @@ impl<T> Batch<T> {
         if let Contents::Sealed(bytes) = &self.contents
             && self.sequence != sequence
         {
-            // The sequence is part of the encoded batch, so its records must be encoded again. The range
-            // takes them all, as the batch has one of the caller's tags for each record.
+            // The sequence is part of the encoded batch, so its records must be encoded again. The
+            // range takes them all, as the batch has one of the caller's tags for each record.
             self.contents = reopen(bytes, 0..self.tags.len());
         }
         self.sequence = sequence;
@@ -194,9 +194,10 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Appends a record to the open batch, and closes the batch if it is full. `weight` is the space
-    /// that the record takes in the producer's buffer. `tag` is the caller's value that comes back with
-    /// the record's outcome. Returns by how many bytes the batch has grown, and whether it is full.
+    /// Appends a record to the open batch, and closes the batch if it is full. `weight` is the
+    /// space that the record takes in the producer's buffer. `tag` is the caller's value that comes
+    /// back with the record's outcome. Returns by how many bytes the batch has grown, and whether
+    /// it is full.
     pub(super) fn push(
         &mut self,
         record: &Record<'_>,
@@ -211,7 +212,7 @@ impl<T> Queue<T> {
             self.close();
         }
 
-        // The number of the partition's next record, with which a new batch begins.
+        // The number of records in the closed batches, which a new batch takes as its own number.
         let number = self.next_number;
         let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
         let size = batch.push(record, tag);

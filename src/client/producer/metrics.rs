@@ -169,8 +169,8 @@ impl Metrics {
             ("waiting-threads", 0.0),
         ];
 
-        // This client does not measure authentication, so these are 0. The latencies are NaN, as Kafka
-        // reports an average or a maximum without samples.
+        // This client does not measure authentication, so these are 0. The latencies are NaN, as
+        // Kafka reports an average or a maximum without samples.
         list.extend(AUTHENTICATION_METRICS.iter().map(|name| (*name, 0.0)));
         list.extend(
             ["reauthentication-latency-avg", "reauthentication-latency-max"]

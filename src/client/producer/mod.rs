@@ -197,7 +197,8 @@ impl<T: Send + 'static> Producer<T> {
             return Err(self.too_large(size));
         }
         let index = self.choose_partition(&record);
-        // A transactional producer gets its id only from `init_transactions`, which must come first.
+        // A transactional producer gets its id only from `init_transactions`, which must come
+        // first.
         if self.id_and_epoch.is_none() && self.settings.transactional_id.is_some() {
             return Err(self.uninitialised(index));
         }
@@ -281,7 +282,8 @@ impl<T: Send + 'static> Producer<T> {
         // Close the batches that have waited for `linger.ms`, and find when the next one will have.
         let next_linger_end =
             self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger)).min();
-        // Batches that have passed `delivery.timeout.ms` fail. Return, so that the caller sees that.
+        // Batches that have passed `delivery.timeout.ms` fail. Return, so that the caller sees
+        // that.
         if self.expire_batches() {
             return;
         }
@@ -295,14 +297,14 @@ impl<T: Send + 'static> Producer<T> {
         self.send_ready_batches();
         let wake = next_linger_end.into_iter().chain(until).min();
         if wake.is_none() && self.requests.is_empty() {
-            // Nothing is in flight and nothing lingers, so a wait would never end. Any batch that is
-            // ready has no leader: have the next call refresh the metadata.
+            // Nothing is in flight and nothing lingers, so a wait would never end. Any batch that
+            // is ready has no leader: have the next call refresh the metadata.
             self.stale = true;
             return;
         }
 
-        // Wait for a response, or until the earliest deadline. `leaderless` is the time since which a
-        // batch has had no leader, and `LEADERLESS` later the metadata must be refreshed.
+        // Wait for a response, or until the earliest deadline. `leaderless` is the time since which
+        // a batch has had no leader, and `LEADERLESS` later the metadata must be refreshed.
         let leaderless_deadline = self.leaderless.map(|since| since + LEADERLESS);
         let wake = wake.into_iter().chain(leaderless_deadline).min();
         let sleep = async {

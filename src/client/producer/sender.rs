@@ -52,12 +52,13 @@ impl<T: Send + 'static> Producer<T> {
                     continue;
                 }
                 let Some(leader) = self.reachable_leader(index) else {
-                    // Note since when a batch lacks a leader. `poll` refreshes the metadata if that lasts.
+                    // Note since when a batch lacks a leader. `poll` refreshes the metadata if that
+                    // lasts.
                     self.leaderless.get_or_insert_with(Instant::now);
                     continue;
                 };
-                // Sending without a connection would only cost the batch an attempt. Marking the metadata
-                // as stale makes `poll` refresh it and connect again.
+                // Sending without a connection would only cost the batch an attempt. Marking the
+                // metadata as stale makes `poll` refresh it and connect again.
                 if !self.connections.get(&leader).is_some_and(|connection| connection.is_open()) {
                     self.stale = true;
                     return;
@@ -172,9 +173,9 @@ impl<T: Send + 'static> Producer<T> {
     }
 
     /// Handles the `outcome` of one attempt to send a batch: the offset of its first record, or an error.
-    /// A batch that may be retried is queued again. If it was too large and has several records, each
-    /// with one entry in `tags`, it is split in two. Otherwise the outcome is final, and goes to the
-    /// caller.
+    /// A batch that may be retried is queued again. If it was too large and has several records,
+    /// each with one entry in `tags`, it is split in two. Otherwise the outcome is final, and goes
+    /// to the caller.
     fn complete_batch(&mut self, mut batch: Batch<T>, outcome: Result<Offset, ClientError>) {
         let Some(queue) = self.queues.get_mut(usize::try_from(batch.partition).unwrap_or(0)) else {
             return;
@@ -199,8 +200,9 @@ impl<T: Send + 'static> Producer<T> {
             }
             Err(error) if may_resend && self.settings.may_retry(&batch, &error) => {
                 // An out-of-order batch was refused only because of an earlier one, so the attempt does
-                // not count. Any other error may mean a new leader, so set `stale`, which holds back all
-                // sending until the metadata is refreshed. A transactional producer does so in both cases.
+                // not count. Any other error may mean a new leader, so set `stale`, which holds
+                // back all sending until the metadata is refreshed. A transactional producer does
+                // so in both cases.
                 batch.out_of_order = code == Some(ErrorCode::OutOfOrderSequenceNumber);
                 if batch.out_of_order {
                     batch.attempts -= 1;

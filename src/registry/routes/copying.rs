@@ -33,9 +33,9 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
     }
 
-    // A version's guid is normally a hash of its content, but its record may state another. Consumers
-    // also find a schema by its guid, so a new version must not take the guid of another text. The
-    // `true` includes soft-deleted versions.
+    // A version's guid is normally a hash of its content, but its record may state another.
+    // Consumers also find a schema by its guid, so a new version must not take the guid of another
+    // text. The `true` includes soft-deleted versions.
     let stored = state.version(&version.subject, number, true);
     let same_guid = state.with_guid(&version.guid).first();
     if same_guid.is_some_and(|other| other.content.text != version.content.text) && stored.is_none()
@@ -144,8 +144,8 @@ impl State {
 /// Answers `GET /copies`: all versions and aliases that the sender may read, as pairs of a key and
 /// a value in the format of the registry's topic.
 pub(super) fn list(call: &Call<'_>) -> Value {
-    // A subject in the context `TAGS` adds tags for masking to its namesake, and is visible to those
-    // who may see that namesake.
+    // A subject in the context `TAGS` adds tags for masking to its namesake, and is visible to
+    // those who may see that namesake.
     let is_seen = |subject: &str| match names::split(subject) {
         (names::TAGS, bare) => call.rights.sees(bare),
         _ => call.rights.sees(subject),
@@ -161,7 +161,8 @@ pub(super) fn list(call: &Call<'_>) -> Value {
         });
     let aliases =
         call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
-            // An alias is stored as a setting. Its target is given with its context, even the default.
+            // An alias is stored as a setting. Its target is given with its context, even the
+            // default.
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
         });

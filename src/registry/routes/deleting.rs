@@ -34,9 +34,9 @@ pub(super) fn subject(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> {
     check_unreferenced(call, &to_delete, is_permanent)?;
 
     if !is_permanent {
-        // One record soft-deletes all versions up to the number that it names. Compaction keeps only
-        // the subject's latest such record, so it names the highest number of all, even if that
-        // version is deleted already.
+        // One record soft-deletes all versions up to the number that it names. Compaction keeps
+        // only the subject's latest such record, so it names the highest number of all, even if
+        // that version is deleted already.
         let value = json!({"subject": subject, "version": highest});
         call.write(&Key::DeleteSubject(subject), Some(value));
         call.deleted += to_delete.len() as u64;

@@ -78,7 +78,8 @@ pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
 
 /// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The
 /// new version is still only in `call.records`, which are about to be written to the registry's
-/// topic. A user who may see the masked fields can skip this check with the query parameter `INSIST`.
+/// topic. A user who may see the masked fields can skip this check with the query parameter
+/// `INSIST`.
 pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
     // The subject itself, those that reference it, and their aliases.
     let affected = call.affected_by(subject);
@@ -217,8 +218,8 @@ impl Report {
             return Err(fault);
         }
 
-        // Charge the request's work budget for each family once, and note the paths that its metadata
-        // give for the tag. `build` reports those paths that turn out to mask nothing.
+        // Charge the request's work budget for each family once, and note the paths that its
+        // metadata give for the tag. `build` reports those paths that turn out to mask nothing.
         let family = side.family(&side.meanings(version));
         let hidden = side.topic.hidden;
         let last_family = self.family.replace(family.clone());
@@ -295,8 +296,8 @@ fn find_flaws(
     previous: Option<&Listing>,
 ) -> Result<Vec<String>, Fault> {
     let mut reasons = Vec::new();
-    // A value's schema may refuse the empty value that stands in for a masked field. A key never gets
-    // such an empty value: it is served with pseudonyms, or not at all.
+    // A value's schema may refuse the empty value that stands in for a masked field. A key never
+    // gets such an empty value: it is served with pseudonyms, or not at all.
     if !side.is_key {
         reasons.extend(flaws::invalid(listing));
     }

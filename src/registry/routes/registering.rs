@@ -131,8 +131,8 @@ fn look_up_in<'a>(
 ) -> Result<Option<&'a Arc<Version>>, Fault> {
     let state = call.state;
     let settings = call.settings(subject);
-    // The draft is the sent schema, parsed and printed as it would be stored. It is parsed leniently,
-    // since a stored schema may fail the checks for new ones.
+    // The draft is the sent schema, parsed and printed as it would be stored. It is parsed
+    // leniently, since a stored schema may fail the checks for new ones.
     let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
     let versions: Vec<_> = state
         .versions(subject)
@@ -244,8 +244,8 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let id = choose_id(call, &subject, &sent, &draft)?;
     let version = Version::new(subject.into(), number, id, draft.content);
     add(call, &version)?;
-    // An import is not refused for the sake of masking: it copies what another registry has accepted,
-    // and records with its ids exist already.
+    // An import is not refused for the sake of masking: it copies what another registry has
+    // accepted, and records with its ids exist already.
     if !mode.imports() {
         masking::check_registration(call, &version.subject)?;
     }

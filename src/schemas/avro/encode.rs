@@ -228,8 +228,8 @@ impl Encoder<'_> {
     /// turn.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
-        // An object with one key is a wrapper if that key names a branch. A field's default from the
-        // schema (`is_default`) never has a wrapper.
+        // An object with one key is a wrapper if that key names a branch. A field's default from
+        // the schema (`is_default`) never has a wrapper.
         let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
         let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
         // Charge the work budget for going through the branches and comparing their names.

@@ -253,7 +253,8 @@ impl Compiler<'_> {
     /// Compiles the step that reads over a value of the type `id`. `approval` is the part of the
     /// topic's list of approved fields that applies within this value.
     fn step(&mut self, id: Id, approval: &Approval) -> Result<Step, SchemaError> {
-        // Gives the index that the step of a nested type will have. `plan` compiles that step later.
+        // Gives the index that the step of a nested type will have. `plan` compiles that step
+        // later.
         let mut step_for = |id: &Id| self.states.number((*id, approval.clone()));
         Ok(match &self.schema.types[id].kind {
             Kind::Primitive(Primitive::Null) => Step::Fixed(0),
@@ -298,8 +299,8 @@ impl Compiler<'_> {
         // Keep an estimate of the plan's memory.
         self.bytes += 64 + size_of::<Member>() + blank.len();
 
-        // `without` has, for each tag with pseudonyms, the fields that stay hidden without that tag.
-        // The field gets the pseudonyms of the first tag without which it would be shown.
+        // `without` has, for each tag with pseudonyms, the fields that stay hidden without that
+        // tag. The field gets the pseudonyms of the first tag without which it would be shown.
         let pseudonym = self.without.iter().position(|hidden| !hidden.contains(&place));
         let may_be_hashed =
             pseudonym.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);

@@ -132,8 +132,9 @@ fn out_of_range() -> Mismatch {
 }
 
 impl<'a> Decoder<'a> {
-    /// Decodes the next value, of the type `id`, to a cell of a table. `shape` is the column's type,
-    /// as `shape_of` gave it. The budget is charged a rough size in bytes for each cell and entry.
+    /// Decodes the next value, of the type `id`, to a cell of a table. `shape` is the column's
+    /// type, as `shape_of` gave it. The budget is charged a rough size in bytes for each cell and
+    /// entry.
     fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(64)?;
         let avro_type = &self.types[id];

@@ -115,7 +115,8 @@ impl Judge<'_> {
             }
             // The contents of `if`, `then` and `else` are not compared.
             (Kind::Conditional { .. }, Kind::Conditional { .. }) => true,
-            // These are `$ref`s to documents that are not loaded, so only their URIs can be compared.
+            // These are `$ref`s to documents that are not loaded, so only their URIs can be
+            // compared.
             (Kind::Foreign { uri: reader, .. }, Kind::Foreign { uri: writer, .. }) => {
                 self.run.spend_on(reader);
                 reader == writer
@@ -141,8 +142,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Compares the type-specific keywords of two nodes, and records each way in which the reader is
-    /// stricter than the writer. Returns whether both are for the same JSON type.
+    /// Compares the type-specific keywords of two nodes, and records each way in which the reader
+    /// is stricter than the writer. Returns whether both are for the same JSON type.
     fn typed(&mut self, reader: &Typed, writer: &Typed) -> bool {
         match (&reader.rules, &writer.rules) {
             (Rules::Null, Rules::Null) | (Rules::Boolean, Rules::Boolean) => {}

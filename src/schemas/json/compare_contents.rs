@@ -227,8 +227,8 @@ impl Judge<'_> {
     /// Compares two arrays: the schema of all items, each position of their tuples, the rules for
     /// additional items, and uniqueness.
     pub(super) fn arrays(&mut self, reader: &Array, writer: &Array) {
-        // `require` demands that the reader's schema accepts all that the writer's does, and returns
-        // whether it does. `refuse` records an incompatibility.
+        // `require` demands that the reader's schema accepts all that the writer's does, and
+        // returns whether it does. `refuse` records an incompatibility.
         match (reader.items, writer.items) {
             (Some(id), Some(written)) => _ = self.require(id, written, || "/items".to_owned()),
             (Some(_), None) => self.refuse("SCHEMA_ADDED", "/items"),

@@ -130,7 +130,8 @@ impl Walk<'_> {
             }
         }
         // The names that the schema allows without listing them cannot be enumerated, so try the
-        // caller's guesses, and `*` for any name. A guess is listed only if it turns out to be hidden.
+        // caller's guesses, and `*` for any name. A guess is listed only if it turns out to be
+        // hidden.
         if allows_other_names {
             for name in self.guesses.iter().copied().chain(["*"]) {
                 self.property(key, path, name, state.rest, false)?;

@@ -370,8 +370,8 @@ impl<'a> Loader<'a> {
     }
 
     /// Loads the keywords that limit one of `measures`, such as `maxLength` for the length.
-    /// `minContains` and `maxContains` count only beside a `contains` in the modern drafts, and then
-    /// `minContains` defaults to 1.
+    /// `minContains` and `maxContains` count only beside a `contains` in the modern drafts, and
+    /// then `minContains` defaults to 1.
     fn limits(&self, json: &'a Json, measures: &[Measure]) -> Loaded<Vec<Limit>> {
         let mut limits = Vec::new();
         for bound in BOUNDS.iter().filter(|bound| measures.contains(&bound.measure)) {

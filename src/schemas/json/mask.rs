@@ -350,7 +350,8 @@ impl<'a> Run<'a, '_> {
         self.outcome.has_hidden |= is_on_path;
 
         let mut is_written = false;
-        // `find` gives nothing if the schema does not describe the name, or a tagged pattern hides it.
+        // `find` gives nothing if the schema does not describe the name, or a tagged pattern hides
+        // it.
         if let Some((id, is_required)) = plan.find(owner, name, &mut self.steps_left)? {
             let state = &plan.states[id];
             let is_hidden = is_on_path || state.is_hidden;

@@ -95,8 +95,8 @@ impl Patterns {
     }
 
     /// Compiles a pattern under the smallest of the memory limits in `SIZES` that suffices, and
-    /// charges the schema's budget for each attempt. The result also has an estimate of what a match
-    /// costs. Returns `None` if the pattern is too large or not supported.
+    /// charges the schema's budget for each attempt. The result also has an estimate of what a
+    /// match costs. Returns `None` if the pattern is too large or not supported.
     fn compile(&self, source: &str) -> Option<Box<Compiled>> {
         if source.len() > SOURCE_BYTES_MAX {
             return None;
@@ -109,8 +109,8 @@ impl Patterns {
         let pieces = backtracking_parts(&tree.expr);
         // Compiling a class that ignores case may visit all of Unicode, and so costs extra.
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
-        // The cost of a match grows with the number of states, and is quadratic in the text's length
-        // if a look-around may scan the text again from each position (`rereads`).
+        // The cost of a match grows with the number of states, and is quadratic in the text's
+        // length if a look-around may scan the text again from each position (`rereads`).
         let states = states(&tree.expr);
         let rereads = pieces.is_some() && !looks_once(&tree.expr);
 

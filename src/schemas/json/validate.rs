@@ -80,9 +80,10 @@ impl Validator<'_> {
             ));
         }
 
-        // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has covered.
-        // `watchers` counts the nodes with such a keyword that are being checked. While there is
-        // one, the other keywords list in `evaluated` the properties and items that they cover.
+        // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has
+        // covered. `watchers` counts the nodes with such a keyword that are being checked. While
+        // there is one, the other keywords list in `evaluated` the properties and items that they
+        // cover.
         let node = &self.schema.nodes[id];
         let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
         let start = self.evaluated.len();

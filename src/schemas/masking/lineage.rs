@@ -212,8 +212,9 @@ impl<'a> Lineage<'a> {
             side.push(*record);
         }
 
-        // Types with the same simple name on both sides have only changed their namespace. The others
-        // are collected, with the leaves (enum and fixed types) apart from the types with fields.
+        // Types with the same simple name on both sides have only changed their namespace. The
+        // others are collected, with the leaves (enum and fixed types) apart from the types with
+        // fields.
         let mut renamed_records: [Vec<usize>; 2] = Default::default();
         let mut renamed_leaves: [Vec<usize>; 2] = Default::default();
         for ((is_leaf, _), sides) in by_name {
@@ -278,7 +279,8 @@ fn join_versions<'a>(
     let mut by_name = HashMap::new();
     let mut by_subject = HashMap::new();
     for (outline, subject @ (format, _)) in outlines.iter().zip(subjects) {
-        // An outline counts its records from 0. `base` is the number of its first among all records.
+        // An outline counts its records from 0. `base` is the number of its first among all
+        // records.
         let base = lineage.members.len();
         let mut last = None;
         for record in &outline.0 {

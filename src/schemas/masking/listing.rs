@@ -26,8 +26,8 @@ pub struct Listing {
 }
 
 impl Tagging {
-    /// Lists the hidden (`tagged`) and the shown (`clear`) fields of one version, and the tag paths,
-    /// such as `**.ssn`, that match any of them. `index` is the version's position among the
+    /// Lists the hidden (`tagged`) and the shown (`clear`) fields of one version, and the tag
+    /// paths, such as `**.ssn`, that match any of them. `index` is the version's position among the
     /// sources of `Tagging::new`, and `plan` its compiled plan.
     pub fn list(&self, index: usize, plan: &Plan) -> Result<Listing, SchemaError> {
         let outline = &self.outlines[index];

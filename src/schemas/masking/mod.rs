@@ -203,9 +203,9 @@ impl Tagging {
             graph.finish(Paths::new(&json_paths)?, &mut work)?;
         }
 
-        // A Protobuf record may have been written with another version than it names, so keep a list
-        // of the candidates. An empty subject stands for those that the topic's records are written
-        // with, as opposed to the subjects that they refer to.
+        // A Protobuf record may have been written with another version than it names, so keep a
+        // list of the candidates. An empty subject stands for those that the topic's records are
+        // written with, as opposed to the subjects that they refer to.
         let protobuf_versions = sources.iter().enumerate().filter(|(index, source)| {
             source.format == Format::Protobuf && !outlines[*index].0.is_empty()
         });

@@ -125,7 +125,8 @@ fn options<'a>(
             (declaration.kind(&field.kind), field.is_repeated())
         } else {
             // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on. A column
-            // describes such a field. `column_named` also finds JSON names, which do not count here.
+            // describes such a field. `column_named` also finds JSON names, which do not count
+            // here.
             let first = name.split('.').next().unwrap_or_default();
             let column = owner.declarations().0.table().column_named(first);
             match column.filter(|column| column.name == first) {
@@ -157,8 +158,8 @@ fn options<'a>(
     Ok(())
 }
 
-/// Returns a description of the values that `kind` takes, if `value` is not one of them. A `Word` is
-/// a literal without quotes: a number, a boolean or the name of a constant.
+/// Returns a description of the values that `kind` takes, if `value` is not one of them. A `Word`
+/// is a literal without quotes: a number, a boolean or the name of a constant.
 fn mismatch(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
     let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
     let check_range = |min: i128, max: i128| {

@@ -39,8 +39,8 @@ pub(super) fn schemas(writer: &ProtobufSchema, reader: &ProtobufSchema) -> Vec<I
     }
 
     // Compare the file's own messages, and then the pairs of referenced types that their fields add
-    // to `pairs`. The first entry stands for the files themselves. `current` is the index of the pair
-    // to which new findings belong.
+    // to `pairs`. The first entry stands for the files themselves. `current` is the index of the
+    // pair to which new findings belong.
     comparer.nested(packages, "#", files.map(|file| file.messages.as_slice()));
     while let Some(&pair) = comparer.pairs.get(comparer.current + 1) {
         comparer.current += 1;
@@ -147,8 +147,8 @@ impl<'a> Comparer<'a> {
             .collect()
     }
 
-    /// Compares the messages that two files or two messages declare, paired by name. The reader must
-    /// have each message of the writer. Enums may change freely.
+    /// Compares the messages that two files or two messages declare, paired by name. The reader
+    /// must have each message of the writer. Enums may change freely.
     fn nested(&mut self, scopes: Pair<Scope<'a>>, path: &str, declared: Pair<&'a [Arc<Message>]>) {
         self.work += FIELD_WORK * (declared.writer.len() + declared.reader.len());
         let mut reader_names: HashSet<&String> =
@@ -165,8 +165,8 @@ impl<'a> Comparer<'a> {
             let path = format!("{path}/{name}");
             if reader_names.contains(name) {
                 self.message(inner, &path);
-            // A schema that was given as a binary descriptor also declares a message for the entries
-            // of each map. A text has no such message, so the reader need not have it.
+            // A schema that was given as a binary descriptor also declares a message for the
+            // entries of each map. A text has no such message, so the reader need not have it.
             } else if inner.writer.map_entry().is_none() {
                 let problem = format!(
                     "The message at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both"

@@ -141,8 +141,8 @@ impl<'a> Cursor<'a> {
             let start = self.position;
             self.position += 1;
             loop {
-                // An escape such as `\xff` stands for one raw byte. `\u` and plain letters stand for
-                // the bytes of their UTF-8.
+                // An escape such as `\xff` stands for one raw byte. `\u` and plain letters stand
+                // for the bytes of their UTF-8.
                 let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
                 let letter = match self.letter() {
                     None => return Err(error_at(self.text, start, "the string is not closed")),

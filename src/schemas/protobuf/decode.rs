@@ -175,9 +175,9 @@ impl Decoder {
         Ok(value)
     }
 
-    /// Turns a `google.protobuf.Any` into its JSON form. `fields` has it decoded as a plain message:
-    /// a type URL, and the packed message in base64. That message is decoded too, but stays base64
-    /// if the schema does not have its type.
+    /// Turns a `google.protobuf.Any` into its JSON form. `fields` has it decoded as a plain
+    /// message: a type URL, and the packed message in base64. That message is decoded too, but
+    /// stays base64 if the schema does not have its type.
     fn any(
         &mut self,
         scope: Scope<'_>,

@@ -22,8 +22,8 @@ const TYPE_GROUP: i32 = 10;
 /// Converts a serialized `FileDescriptorProto`. `reading` says whether to read it as `protoc` does
 /// (`Exact`), or as Confluent's registry does (`Former`).
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
-    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the imports,
-    // 10 and 11 the public and the weak ones, and 12 the syntax.
+    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the
+    // imports, 10 and 11 the public and the weak ones, and 12 the syntax.
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -98,9 +98,9 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
 }
 
 /// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading
-/// dot. The numbers in the calls are those of the fields of `DescriptorProto` in `descriptor.proto`.
-/// Only the last argument of `reserved` and `range` is not: its 1 says that a range's end is
-/// exclusive.
+/// dot. The numbers in the calls are those of the fields of `DescriptorProto` in
+/// `descriptor.proto`. Only the last argument of `reserved` and `range` is not: its 1 says that a
+/// range's end is exclusive.
 fn message(
     fields: &Fields<'_>,
     is_proto3: bool,
@@ -151,10 +151,10 @@ fn message(
 /// Turns the fields for which `is_group` is set back into proto2 groups.
 ///
 /// A descriptor declares the body of a group as a nested message, whereas a `.proto` text has the
-/// body within the field. Taking the body out of the nested messages would shift the message indexes
-/// of those behind it, and records name their message by these indexes. So a body moves into its
-/// field only if no message that a record could name follows it. The remaining groups stay message
-/// fields, and get the option with which editions mark a group.
+/// body within the field. Taking the body out of the nested messages would shift the message
+/// indexes of those behind it, and records name their message by these indexes. So a body moves
+/// into its field only if no message that a record could name follows it. The remaining groups stay
+/// message fields, and get the option with which editions mark a group.
 fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
     let mut groups: Vec<&mut Field> = message
         .fields

@@ -141,9 +141,9 @@ impl Builder {
         Ok(Nested { declared, map_entries: map_entries.into_iter() })
     }
 
-    /// Converts the message at `path`, and adds the options that the outline has kept for it. A path
-    /// alternates field numbers of `descriptor.proto` and indexes, and the numbers in the calls below
-    /// are those of the fields of `DescriptorProto`.
+    /// Converts the message at `path`, and adds the options that the outline has kept for it. A
+    /// path alternates field numbers of `descriptor.proto` and indexes, and the numbers in the
+    /// calls below are those of the fields of `DescriptorProto`.
     fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
         // The nested messages include the bodies of groups and the entries of maps. The fields take
         // these out again, and the plain messages remain.
@@ -289,8 +289,9 @@ impl Builder {
     }
 
     /// Converts the enums that the file or message at `path` declares. `list` is the number of the
-    /// field of its descriptor that has them. In an enum's descriptor, field 2 has the constants and
-    /// field 4 the reserved ranges. Options come from the outline, as the parser never saw them.
+    /// field of its descriptor that has them. In an enum's descriptor, field 2 has the constants
+    /// and field 4 the reserved ranges. Options come from the outline, as the parser never saw
+    /// them.
     fn enums(
         &mut self,
         path: &[i32],
@@ -358,8 +359,8 @@ fn field_options(
             }
             ("json_name", _) | (_, Type::Scalar(Scalar::String)) => Literal::Text(text),
             (_, Type::Scalar(Scalar::Bytes)) => {
-                // Confluent's registry, which `Former` imitates, reads each character up to U+00FF as
-                // one byte. `protoc` takes the text's UTF-8.
+                // Confluent's registry, which `Former` imitates, reads each character up to U+00FF
+                // as one byte. `protoc` takes the text's UTF-8.
                 let bytes: Option<Vec<u8>> =
                     text.chars().map(|letter| u8::try_from(letter).ok()).collect();
                 match bytes {

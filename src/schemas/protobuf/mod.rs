@@ -114,8 +114,8 @@ impl ProtobufSchema {
         let canonical = print::file(&file, Extensions::Keep);
         let is_descriptor = descriptor(text).is_some();
         // Confluent's registry reads descriptors, escaped or non-ASCII bytes and weak imports
-        // differently. If the text may have any of these, keep it, so that `former_text` can work out
-        // which text that registry would have stored.
+        // differently. If the text may have any of these, keep it, so that `former_text` can work
+        // out which text that registry would have stored.
         let may_differ =
             is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
         let source = may_differ.then(|| text.to_owned());

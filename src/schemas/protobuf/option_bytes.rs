@@ -54,8 +54,9 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
         return Ok(options);
     }
 
-    // `message` is the type of the options, such as `FieldOptions`. `meta` is the name of Confluent's
-    // extension of that type, if it has one. That extension has the field number `META`.
+    // `message` is the type of the options, such as `FieldOptions`. `meta` is the name of
+    // Confluent's extension of that type, if it has one. That extension has the field number
+    // `META`.
     let (message, meta) = owner.declarations();
     for (name, value) in read_entries(message, bytes)? {
         for element in value.elements() {
@@ -106,7 +107,8 @@ fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Optio
         let fields = Fields::read(raw.bytes())?;
         let key = fields.text(1)?.unwrap_or_default();
         let value = fields.text(2)?.unwrap_or_default();
-        // For the two parameters of a decimal, Confluent's registry prints the value before the key.
+        // For the two parameters of a decimal, Confluent's registry prints the value before the
+        // key.
         let is_reversed = key == "precision" || key == "scale";
         let mut entry = vec![
             ("key".to_owned(), Literal::Text(key)),

@@ -153,8 +153,8 @@ impl Printer {
     }
 
     /// Prints the braces of a message or a group with their content. Plain fields come before the
-    /// oneofs, and groups after them, as in Confluent's registry. `section(1, …)` prints a line break
-    /// and then the items one level deeper, or nothing if there are none.
+    /// oneofs, and groups after them, as in Confluent's registry. `section(1, …)` prints a line
+    /// break and then the items one level deeper, or nothing if there are none.
     fn body(&mut self, message: &Message) {
         let fields_outside_oneofs = |is_group: bool| {
             let fields = message.fields.iter().filter(|field| field.oneof.is_none());

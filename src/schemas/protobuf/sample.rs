@@ -13,8 +13,8 @@ use crate::sample::Budget;
 /// if it has no sample within the limits.
 pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option<Value> {
     let table = scope.table();
-    // The budget counts values and levels. Past a first limit, optional parts are left out, so that a
-    // recursive message ends. Past a second limit, the sample is given up.
+    // The budget counts values and levels. Past a first limit, optional parts are left out, so that
+    // a recursive message ends. Past a second limit, the sample is given up.
     let has_optional_parts = budget.spend(depth)?;
 
     let mut fields = Map::new();

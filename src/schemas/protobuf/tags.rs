@@ -80,9 +80,9 @@ impl<'a> Messages<'a> {
     }
 
     /// Returns the full name of the node `index`, its fields (*slots*), and the indexes of the
-    /// messages declared within it. A node is a message, or the entry type of one of its maps, which
-    /// is known by the index of that map field. Nodes that are met for the first time are numbered,
-    /// to be visited later.
+    /// messages declared within it. A node is a message, or the entry type of one of its maps,
+    /// which is known by the index of that map field. Nodes that are met for the first time are
+    /// numbered, to be visited later.
     fn visit(&mut self, index: usize) -> (String, Vec<Slot<'a>>, Vec<usize>) {
         let (id, map_field) = self.nodes.values[index];
         let scope = self.root.at(id);
@@ -183,8 +183,8 @@ impl ProtobufSchema {
                 }
             });
 
-            // A descriptor declares a nested message for each map and each group, and a producer may
-            // count these in its message indexes.
+            // A descriptor declares a nested message for each map and each group, and a producer
+            // may count these in its message indexes.
             let declared_fields = message.into_iter().flat_map(|message| &message.fields);
             let implied = declared_fields
                 .filter(|field| matches!(field.kind, Type::Map(..) | Type::Group(_)))
@@ -243,9 +243,9 @@ impl ProtobufSchema {
         let mut states = Numbered::new((0..messages.len()).map(plain_state).collect());
 
         // A record's prefix names its message by a list of indexes. Each possible list, a position,
-        // gets a layout. The first position is the empty list: it stands for the file, and its layout
-        // is only a filler. The suspects are the numbers that `mask` drops as well if the record has a
-        // field number that no version knows.
+        // gets a layout. The first position is the empty list: it stands for the file, and its
+        // layout is only a filler. The suspects are the numbers that `mask` drops as well if the
+        // record has a field number that no version knows.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let mut positions = Vec::new();
         for (index, position) in readings.positions(work)?.into_iter().enumerate() {
@@ -290,8 +290,8 @@ impl ProtobufSchema {
                     if !is_tagged {
                         ambiguous.insert((index, field));
                     }
-                    // A parser would refuse the message without a required field, so prepare an empty
-                    // value for it, which `mask` appends.
+                    // A parser would refuse the message without a required field, so prepare an
+                    // empty value for it, which `mask` appends.
                     if let Some(column) = slot.column
                         && scope.table().required.binary_search(&field).is_ok()
                     {
@@ -319,10 +319,10 @@ impl ProtobufSchema {
     }
 }
 
-/// Decides what happens to the field `slot` of the message named `owner`: it is copied, entered as a
-/// nested message, or replaced by a pseudonym. Returns `None` if the field is hidden and gets no
-/// pseudonym. `state` has the message's rivals, and its part of the topic's list of approved fields.
-/// For a field that holds a message, adds that message's state to `states`.
+/// Decides what happens to the field `slot` of the message named `owner`: it is copied, entered as
+/// a nested message, or replaced by a pseudonym. Returns `None` if the field is hidden and gets no
+/// pseudonym. `state` has the message's rivals, and its part of the topic's list of approved
+/// fields. For a field that holds a message, adds that message's state to `states`.
 fn action(
     owner: &str,
     slot: &Slot<'_>,
@@ -345,7 +345,8 @@ fn action(
         approval.for_field(slot.name)
     };
     // Hide a field that the list does not approve. A field that holds a message need only lead to a
-    // listed field. An `Any` may hold any message, so it needs the approval of everything within it.
+    // listed field. An `Any` may hold any message, so it needs the approval of everything within
+    // it.
     if field_approval.is_empty()
         || (slot.holds.is_none() && !field_approval.is_listed())
         || (owner == ANY && *approval != Approval::All)
@@ -364,8 +365,8 @@ fn action(
                 approval: field_approval,
             })))
         }
-        // No message here, but another version or a rival may have one with hidden fields under this
-        // number. Then `copy` hides the field if its wire type could be that of a message.
+        // No message here, but another version or a rival may have one with hidden fields under
+        // this number. Then `copy` hides the field if its wire type could be that of a message.
         (Some(held), None, _) => copy(slot, !held.is_empty()),
         // A hidden scalar gets the pseudonyms of the first tag without which it would be shown.
         (None, None, Kind::Scalar(kind)) => {

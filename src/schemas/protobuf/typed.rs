@@ -139,9 +139,9 @@ fn single(declared: Declared, raw: Raw<'_>) -> Result<Cell<'_>> {
 }
 
 impl Decoder {
-    /// Decodes one value of the type `kind` to a cell of a table, whose column has the type `shape`.
-    /// `values` are the field's occurrences in the payload: the last counts for a scalar, those of a
-    /// message are merged, and with none the value is zero.
+    /// Decodes one value of the type `kind` to a cell of a table, whose column has the type
+    /// `shape`. `values` are the field's occurrences in the payload: the last counts for a scalar,
+    /// those of a message are merged, and with none the value is zero.
     fn cell<'a>(
         &mut self,
         scope: Scope<'a>,
@@ -162,7 +162,8 @@ impl Decoder {
                     None => Cell::text(number),
                 })
             }
-            // Only a `Timestamp` and the wrappers such as `Int32Value` are messages with a scalar shape.
+            // Only a `Timestamp` and the wrappers such as `Int32Value` are messages with a scalar
+            // shape.
             (Kind::Message(id), Shape::Scalar(_)) => self.well_known(scope.at(id), values),
             (Kind::Message(id), Shape::Struct(members)) => {
                 let table = scope.at(id).table();

@@ -80,8 +80,8 @@ impl Meaning {
     }
 
     /// Converts `cell` from the type `stored`, which the record has, to what it stands for: a date
-    /// from a text, for example. Returns `None` if it is not a valid value of this meaning, or out of
-    /// the column's range.
+    /// from a text, for example. Returns `None` if it is not a valid value of this meaning, or out
+    /// of the column's range.
     pub(super) fn convert(self, stored: &Shape, cell: &Cell<'_>) -> Option<Cell<'static>> {
         use Cell::{Bytes, Items, Long, Null};
 

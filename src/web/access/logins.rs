@@ -243,9 +243,9 @@ impl Logins {
             return Ok(grant);
         }
 
-        // Hashing a password is slow, so a check passes three semaphores. `checks` lets only a few run
-        // at once on this listener. `address_gate` lets one address run only one of them. `user_gate`
-        // keeps one user's attempts from filling the queue of that address.
+        // Hashing a password is slow, so a check passes three semaphores. `checks` lets only a few
+        // run at once on this listener. `address_gate` lets one address run only one of them.
+        // `user_gate` keeps one user's attempts from filling the queue of that address.
         let user_gate =
             self.gates.get_or_insert_with(&format!("{address} {user}"), || Semaphore::new(1));
         let address_gate =

@@ -96,8 +96,8 @@ async fn is_kafka(address: Option<String>, settings: Settings) -> Option<bool> {
 }
 
 /// Returns the settings of a Kafka client that connects to the listener of the console's users, and
-/// logs in there with this user's password. Returns `None` if the user has logged in with a token or
-/// a certificate, which cannot be passed on, or if the TLS settings cannot be loaded.
+/// logs in there with this user's password. Returns `None` if the user has logged in with a token
+/// or a certificate, which cannot be passed on, or if the TLS settings cannot be loaded.
 fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
     let config = node.registry.context().config.load_full();
     let name = &node.gate.listener;

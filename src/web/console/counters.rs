@@ -39,7 +39,8 @@ pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault>
     let mut by_group = BTreeMap::new();
     for (coordinator, groups) in listed(cluster).await? {
         let node = cluster.node(coordinator).await?;
-        // These versions of OffsetFetch take several groups at once, and name topics by their names.
+        // These versions of OffsetFetch take several groups at once, and name topics by their
+        // names.
         let (version_min, version_max) = VERSIONS;
         let version = node.version_up_to::<OffsetFetchRequest>(version_max)?;
         if version < version_min {

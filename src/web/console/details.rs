@@ -32,8 +32,8 @@ impl Rows {
     }
 }
 
-/// Returns, for each topic that the page shows, its main settings and its number of offsets from the
-/// start to the end of its partitions. The number is null while one of these does not answer.
+/// Returns, for each topic that the page shows, its main settings and its number of offsets from
+/// the start to the end of its partitions. The number is null while one of these does not answer.
 pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
     let topics = cluster.metadata(Some(rows.limited_names()), false).await?.topics;
     let places = Vec::from_iter(topics.iter().flat_map(|topic| {

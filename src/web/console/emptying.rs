@@ -22,9 +22,9 @@ pub(super) struct Asked {
     ends: Vec<Offset>,
 }
 
-/// Deletes a topic's records below the end offsets that the user has confirmed, of which `asked` has
-/// one for each partition. Deletes nothing if the topic has changed since the confirmation, or if a
-/// partition has no leader.
+/// Deletes a topic's records below the end offsets that the user has confirmed, of which `asked`
+/// has one for each partition. Deletes nothing if the topic has changed since the confirmation, or
+/// if a partition has no leader.
 pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
     // The id tells a topic from one that was deleted and created again under the same name.

@@ -101,9 +101,9 @@ pub(super) async fn sample(schemas: &Schemas, asked: Sampled) -> Result<Value, F
     Ok(json!({"text": format!("{sample:#}")}))
 }
 
-/// Encodes the `text` that the user has typed as the key or the value of a record for `topic`. `None`
-/// stays null. `encoding` is the user's choice: plain text, a given schema, or the latest schema of the
-/// topic's own subject.
+/// Encodes the `text` that the user has typed as the key or the value of a record for `topic`.
+/// `None` stays null. `encoding` is the user's choice: plain text, a given schema, or the latest
+/// schema of the topic's own subject.
 ///
 /// The text is sent as it is only if the user chose so, or if the topic certainly has no subject.
 /// Any other failure of the registry is an error, so that a topic with a schema gets no plain text.

@@ -80,8 +80,8 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
                 "console.broker.listener={named} is not a listener of this broker"
             ));
         };
-        // The console cannot check Kerberos or a client's certificate for this listener. If these are
-        // all that it has, the console would let anybody in although the listener does not.
+        // The console cannot check Kerberos or a client's certificate for this listener. If these
+        // are all that it has, the console would let anybody in although the listener does not.
         if !Gate::new(config, listener).needs_login() && authenticates_clients(config, listener) {
             return Err(format!(
                 "console.broker.listener={named} has no users with passwords or tokens"

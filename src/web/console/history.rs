@@ -53,7 +53,8 @@ impl History {
         for (name, value) in records.chain(lags) {
             let mut changes = old.remove(&name).unwrap_or_default();
             if changes.last().is_none_or(|(_, last)| *last != value) {
-                // Grow by just one entry and not by doubling, since the history's memory is limited.
+                // Grow by just one entry and not by doubling, since the history's memory is
+                // limited.
                 changes.reserve_exact(1);
                 changes.push((now_ms, value));
             }

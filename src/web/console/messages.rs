@@ -163,8 +163,8 @@ async fn starting_point(
 /// until there are enough records, the byte budget is spent, or the partitions are exhausted.
 ///
 /// The response has the `records`, the offsets `before` and `after` what was read, from which the
-/// page can continue, and `over` if nothing is left in this direction. `skipped` is the reason why a
-/// search for a field could not look into some records.
+/// page can continue, and `over` if nothing is left in this direction. `skipped` is the reason why
+/// a search for a field could not look into some records.
 pub(super) async fn search(
     cluster: &mut Cluster,
     asked: Search,

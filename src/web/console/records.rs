@@ -105,9 +105,10 @@ fn detect_format(bytes: &[u8]) -> &'static str {
     }
 }
 
-/// Renders a record like [`render_record`]. A key or a value that begins with a schema id, or has one
-/// in a header, is decoded later, which needs all its bytes. So it also gets these in the field
-/// `framed`, which `schemas::decode` takes out again. One that is too large is marked as not decoded.
+/// Renders a record like [`render_record`]. A key or a value that begins with a schema id, or has
+/// one in a header, is decoded later, which needs all its bytes. So it also gets these in the field
+/// `framed`, which `schemas::decode` takes out again. One that is too large is marked as not
+/// decoded.
 pub(super) fn render_with_framing(
     topic: &str,
     partition: PartitionId,

@@ -121,8 +121,8 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
         for operation in *operations {
             let words =
                 [kind.spelled(), pattern.unwrap_or("Literal"), operation.spelled(), "Allow"];
-            // The words are the resource type, the pattern type, the operation and the permission. The
-            // names are the resource, the principal and the host.
+            // The words are the resource type, the pattern type, the operation and the permission.
+            // The names are the resource, the principal and the host.
             new_acls.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
         }
     }

@@ -72,8 +72,8 @@ pub(super) async fn answer(
         "group-details" => details::group_details(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,
         "group-delete" => groups::delete(cluster, &read(body)?).await,
-        // `history` needs the user's counters too: they decide which part of the history the user may
-        // see. The caller then makes the points of the plot.
+        // `history` needs the user's counters too: they decide which part of the history the user
+        // may see. The caller then makes the points of the plot.
         "counters" | "history" => counters::count(cluster).await,
 
         // Rights and users.

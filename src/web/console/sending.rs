@@ -101,7 +101,8 @@ pub(super) async fn send_again(
 
 /// Builds a batch with a copy of `record` at the time `now`, or with a tombstone for its key.
 fn copy(record: &Record<'_>, asked: &Stored, now: Millis) -> Result<Bytes, Fault> {
-    // The page has sent the timestamp that it saw, which tells whether this is still the same record.
+    // The page has sent the timestamp that it saw, which tells whether this is still the same
+    // record.
     if record.timestamp != asked.timestamp {
         return Err(Fault::wrong("Another record has this offset now. Read the records again."));
     }

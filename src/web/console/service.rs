@@ -229,8 +229,8 @@ impl Service {
 
         let cookie = guard::cookie(head, &self.cookie);
         // A call needs the session's token in a header besides the cookie, because servers at other
-        // ports of this host get the cookie too. So the cookie alone must never reveal the token. Only
-        // where nobody logs in may the call `session` come without it.
+        // ports of this host get the cookie too. So the cookie alone must never reveal the token.
+        // Only where nobody logs in may the call `session` come without it.
         let has_token = |session: &Rc<Session>| {
             head.header(guard::TOKEN) == Some(&*session.token)
                 || (name == "session" && !gate.needs_login())
@@ -314,8 +314,8 @@ impl Service {
             if !matches!(name, "counters" | "history") {
                 return routed.await;
             }
-            // The session caches its counters for as long as the address and the ACLs are the same, so
-            // the future `routed` runs only if the counters are stale.
+            // The session caches its counters for as long as the address and the ACLs are the same,
+            // so the future `routed` runs only if the counters are stale.
             let rights = (caller.address, registry.context().image().acls.clone());
             let counters = session.counters(&self.node.clock, rights, routed).await?;
             if name == "counters" {

@@ -115,8 +115,8 @@ impl SignOn {
         returned: &Returned,
         address: IpAddr,
     ) -> Result<(Login, Renewal), Fault> {
-        // The attempt has the id of the node that began it, and a secret. Fail if a proxy has sent the
-        // browser to another node.
+        // The attempt has the id of the node that began it, and a secret. Fail if a proxy has sent
+        // the browser to another node.
         let secret = check_node(self.node, &returned.attempt)?;
 
         // Each trade of a code is a request to the provider. Limit how many run at once, for each
@@ -170,8 +170,8 @@ impl SignOn {
         address: IpAddr,
     ) -> Result<(), Fault> {
         if renewal.ended.get().is_none() && self.clock.monotonic() >= renewal.due_ms.get() {
-            // Whoever gets the lock on the refresh token starts the refresh, which holds the lock until
-            // it is done. All calls then wait for its release.
+            // Whoever gets the lock on the refresh token starts the refresh, which holds the lock
+            // until it is done. All calls then wait for its release.
             if let Ok(mut token) = renewal.token.clone().try_lock_owned() {
                 renewal.wait_until.set(Instant::now() + REFRESH_WAIT);
                 let sign_on = self.clone();

@@ -197,8 +197,8 @@ impl Stretch {
     /// Decompresses a batch, and keeps the wanted records from the position to the end of the
     /// range. Yields to other tasks every `STEP_BYTES`.
     async fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
-        // Check the CRC, because the console can send a copy of a record. The copy of a damaged record
-        // would get a valid checksum, and so hide the damage.
+        // Check the CRC, because the console can send a copy of a record. The copy of a damaged
+        // record would get a valid checksum, and so hide the damage.
         batch.check_crc().map_err(|error| error.to_string())?;
         let mut records = batch.stream(UNPACKED_BYTES).map_err(|error| error.to_string())?;
         while !self.is_full()
@@ -338,9 +338,10 @@ async fn fetch(
         };
 
         let end = if is_stable { partition.last_stable_offset } else { partition.high_watermark };
-        // No records came although offsets are left. Either these offsets are a gap, which compaction
-        // can leave, and the position skips it, or the broker holds the records back. Look only if the
-        // whole response is empty: otherwise this partition may just not have fitted.
+        // No records came although offsets are left. Either these offsets are a gap, which
+        // compaction can leave, and the position skips it, or the broker holds the records back.
+        // Look only if the whole response is empty: otherwise this partition may just not have
+        // fitted.
         if bytes == 0 && stretch.position < end {
             let place = TopicPartition::new(topic, stretch.partition);
             let next = gap::next_offset(&node, &place, stretch.position..end, partition).await?;

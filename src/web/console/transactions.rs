@@ -59,8 +59,8 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
         && !topics.any(|topic| topic.partitions.contains(&transaction.partition))
 }
 
-/// Lists the open transactions, each with its age, whether it `hangs` because no coordinator will end
-/// it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more.
+/// Lists the open transactions, each with its age, whether it `hangs` because no coordinator will
+/// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let open = find_open(cluster).await?;
     // The coordinator's state of each producer's transaction.

@@ -155,8 +155,8 @@ impl Answer {
     /// sent, and only a short refusal comes without one. If the body does not fit, the reply is
     /// "busy".
     pub(super) fn into_reply(self, default_type: &'static str, ticket: Option<Ticket>) -> Reply {
-        // `time_max` is how long the client may take to read the whole reply. A body in pieces is the
-        // answer to a stream of records, which may last up to `STREAM_MAX`.
+        // `time_max` is how long the client may take to read the whole reply. A body in pieces is
+        // the answer to a stream of records, which may last up to `STREAM_MAX`.
         let (body, time_max) = match (self.content, ticket) {
             (Content::Pieces(pieces), ticket) => {
                 (Body::streamed(pieces).holding(ticket), STREAM_MAX + 3 * BODY_MAX)

@@ -105,8 +105,8 @@ fn schema_ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)>
     ids.into_iter().map(|(topic, part, id)| (topic.to_owned(), part, id)).collect()
 }
 
-/// Writes the records of `chunks` as JSON, until the response is full, the time of `job` is up, or a
-/// record cannot be read. The first record is written whatever its size.
+/// Writes the records of `chunks` as JSON, until the response is full, the time of `job` is up, or
+/// a record cannot be read. The first record is written whatever its size.
 ///
 /// The result also has, in `ends`, the offset up to which each chunk that was reached is in the
 /// response, and in `stop` the error for a record that cannot be read.

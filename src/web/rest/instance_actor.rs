@@ -93,8 +93,8 @@ impl Instance {
     ) {
         let mut expiry = Instant::now() + lifetime;
         let close_reply = loop {
-            // Send a heartbeat and take part in a rebalance if due. Wake up when that is due again, or
-            // when the instance expires.
+            // Send a heartbeat and take part in a rebalance if due. Wake up when that is due again,
+            // or when the instance expires.
             let wake = self.maintain().await.map_or(expiry, |wake| wake.min(expiry));
             tokio::select! {
                             biased;
@@ -160,9 +160,9 @@ impl Instance {
     }
 
     /// Replaces the subscription or the assignment by starting a new consumer. `subject` is what to
-    /// read: topics, or manually assigned partitions. It is no subject of the schema registry. `None`
-    /// only closes the old consumer. A new manual assignment keeps the positions of the partitions
-    /// that it retains.
+    /// read: topics, or manually assigned partitions. It is no subject of the schema registry.
+    /// `None` only closes the old consumer. A new manual assignment keeps the positions of the
+    /// partitions that it retains.
     async fn choose(&mut self, subject: Option<Subject>) -> Result<Answer, Failure> {
         let is_manual = |subject: &Subject| matches!(subject, Subject::Partitions(_));
         let mut positions = BTreeMap::new();
@@ -304,7 +304,8 @@ impl Instance {
             };
             chunks.extend(consumer.take_buffered());
 
-            // Check the user's rights to the topics again: some chunks were fetched for an earlier call.
+            // Check the user's rights to the topics again: some chunks were fetched for an earlier
+            // call.
             if let Err(failure) = check_readable(&self.schemas.source, &chunks).await {
                 // Nothing was handed out, so these records are read again next time.
                 advance_or_rewind(consumer, chunks, &[]);
@@ -312,8 +313,9 @@ impl Instance {
             }
 
             if !chunks.is_empty() {
-                // Turn the chunks into JSON. `handout.ends` tells up to which offset each is included.
-                // `advance_or_rewind` marks that much as consumed, and puts the rest back.
+                // Turn the chunks into JSON. `handout.ends` tells up to which offset each is
+                // included. `advance_or_rewind` marks that much as consumed, and puts the rest
+                // back.
                 let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
                 let handout =
                     consumer.run_while_heartbeating(making).await.unwrap_or_else(|failure| {

@@ -150,9 +150,9 @@ impl Producer {
     ) -> Vec<Result<Written, Failure>> {
         let mut outcomes: Outcomes = vec![None; records.len()];
         let mut queues = self.queue_records(cluster, target, records, &mut outcomes);
-        // A `Sequence` is a producer id with its epoch and the next sequence number. `fresh` has the
-        // latest producer id at the number 0: a partition that has not been written to starts with it.
-        // `stop` is the error that has ended the writing early, if any.
+        // A `Sequence` is a producer id with its epoch and the next sequence number. `fresh` has
+        // the latest producer id at the number 0: a partition that has not been written to starts
+        // with it. `stop` is the error that has ended the writing early, if any.
         let mut fresh = self.fresh.take();
         let stop = write(cluster, target.name, records, &mut queues, &mut fresh, &mut outcomes)
             .await
@@ -167,8 +167,9 @@ impl Producer {
                 Some(sequence) => {
                     self.sequences.insert(TopicPartition::new(target.name, partition), sequence);
                 }
-                // This partition has given up its producer id, which may be the one in `fresh`. It must
-                // not start again with that id at the number 0, so the next call gets a new id.
+                // This partition has given up its producer id, which may be the one in `fresh`. It
+                // must not start again with that id at the number 0, so the next call gets a new
+                // id.
                 None => fresh = None,
             }
         }
@@ -399,10 +400,10 @@ impl PartitionQueue {
         let is_retriable = is_transient(&error);
         let failure = Failure::from(error);
 
-        // After these errors, and after any error that follows one of them (`unresolved_error`), the
-        // batch may have been written. It can only be sent again as it is, or be given up with its
-        // producer id: another batch with its sequence number would be acknowledged as a duplicate,
-        // and lost.
+        // After these errors, and after any error that follows one of them (`unresolved_error`),
+        // the batch may have been written. It can only be sent again as it is, or be given up with
+        // its producer id: another batch with its sequence number would be acknowledged as a
+        // duplicate, and lost.
         let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
         if is_retriable || is_unclear || self.unresolved_error.is_some() {
             self.batches.push_front(batch);
@@ -414,8 +415,8 @@ impl PartitionQueue {
         }
 
         match code {
-            // The leader's state of this producer differs, as in a topic that was recreated. Clearing
-            // the sequence makes `write` send the batch again under a new producer id.
+            // The leader's state of this producer differs, as in a topic that was recreated.
+            // Clearing the sequence makes `write` send the batch again under a new producer id.
             Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) => {
                 self.batches.push_front(batch);
                 self.sequence = None;

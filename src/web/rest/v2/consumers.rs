@@ -235,7 +235,8 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     let instance_count = open.keys().filter(|(owner, ..)| owner == user).count();
     let slot = instances.take_slot(user, instance_count)?;
 
-    // The instance starts a new consumer for each subscription, and `connect` makes its Kafka client.
+    // The instance starts a new consumer for each subscription, and `connect` makes its Kafka
+    // client.
     let registry = call.shared.registry.clone();
     let caller = call.caller.clone();
     let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));

@@ -141,7 +141,8 @@ async fn encoder(
     )))
 }
 
-/// Encodes all records, or fails with the position, counted from 1, of the first that cannot be encoded.
+/// Encodes all records, or fails with the position, counted from 1, of the first that cannot be
+/// encoded.
 fn encode(
     records: &[Record],
     keys: &Encoder,

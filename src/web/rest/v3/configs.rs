@@ -63,8 +63,9 @@ struct NewValue {
     value: String,
 }
 
-/// Answers a call for the settings of `owner`: a topic, a broker, or the cluster. `path` begins with
-/// `configs` or `configs:alter`, or for the cluster with `broker-configs` or `broker-configs:alter`.
+/// Answers a call for the settings of `owner`: a topic, a broker, or the cluster. `path` begins
+/// with `configs` or `configs:alter`, or for the cluster with `broker-configs` or
+/// `broker-configs:alter`.
 pub(super) async fn route(
     call: &Call<'_>,
     owner: Owner<'_>,

@@ -149,8 +149,8 @@ impl Group {
             .iter()
             .find(|member| member.id == id)
             .ok_or_else(|| Failure::missing("The consumer"))?;
-        // A `Place` is the URL path and the resource name of a REST resource, and `links` turns it into
-        // full URLs. Here `place` is also used for a partition.
+        // A `Place` is the URL path and the resource name of a REST resource, and `links` turns it
+        // into full URLs. Here `place` is also used for a partition.
         let member_place = self.place.child("consumer", id);
         let assignment = |place: &TopicPartition| {
             let fields = json!({

@@ -177,13 +177,13 @@ struct Group {
 }
 
 impl Stream {
-    /// Writes `group`, the records that have arrived together, and then each following group. Sends a
-    /// line for each record to `pieces`, the channel of the response body, until the request body ends
-    /// or the client leaves. If too many bytes of answers are queued, it reads no more until the
-    /// client has taken them.
+    /// Writes `group`, the records that have arrived together, and then each following group. Sends
+    /// a line for each record to `pieces`, the channel of the response body, until the request body
+    /// ends or the client leaves. If too many bytes of answers are queued, it reads no more until
+    /// the client has taken them.
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
-        // `ahead` counts the bytes of answers queued since the client last caught up. `room` reserves
-        // their memory in the user's share, and replacing it releases that memory.
+        // `ahead` counts the bytes of answers queued since the client last caught up. `room`
+        // reserves their memory in the user's share, and replacing it releases that memory.
         let mut ahead = 0;
         let mut room = self.share.answers();
         loop {
@@ -215,8 +215,8 @@ impl Stream {
                 return;
             }
             if has_ended || !has_room {
-                // Wait until the client has taken all answers: only then are all slots of the channel
-                // free.
+                // Wait until the client has taken all answers: only then are all slots of the
+                // channel free.
                 let is_taken = pieces.reserve_many(GROUPS_AHEAD).await.is_ok();
                 if has_ended || !is_taken {
                     return;
@@ -373,8 +373,8 @@ async fn write(
 /// The record to write, and the descriptions of its key and value for the answer.
 type Encoded = (Outgoing, Vec<(Part, Value)>);
 
-/// Encodes records in several runs. Each run first fetches the schemas of its records, and ends when
-/// these take `HELD_BYTES_MAX`, so that not all schemas are in memory at once. The returned
+/// Encodes records in several runs. Each run first fetches the schemas of its records, and ends
+/// when these take `HELD_BYTES_MAX`, so that not all schemas are in memory at once. The returned
 /// `EncodingMemory` keeps the memory of the encoded records reserved.
 async fn encode_all(
     shared: &Shared,
@@ -432,9 +432,10 @@ impl Encoders<'_> {
         Ok((record, [key, value]))
     }
 
-    /// Returns the encoder that the fields of `data` ask for, or `None` if the record lacks this key or
-    /// value. `data` may have a schema's text, which is then registered, or its id, or its version, or
-    /// a type without a schema, such as BINARY. With none of these, the subject's latest schema is used.
+    /// Returns the encoder that the fields of `data` ask for, or `None` if the record lacks this
+    /// key or value. `data` may have a schema's text, which is then registered, or its id, or its
+    /// version, or a type without a schema, such as BINARY. With none of these, the subject's
+    /// latest schema is used.
     async fn encoder_for(
         &mut self,
         part: Part,
