@@ -124,8 +124,11 @@ fn is_refusal(error: &io::Error) -> bool {
 /// The next exchange begins when one fails, or when the latest has run for `lead`. Earlier ones keep
 /// running meanwhile. Addresses that were silent lately are tried last.
 ///
-/// This is the "Happy Eyeballs" algorithm. The caller must mark the returned [`Attempt`] as answered
-/// once the peer has really responded. Exchanges that still run are dropped, and count as silent.
+/// This is the "Happy Eyeballs" algorithm.
+///
+/// Each exchange has an `Attempt`, a guard that records its address as silent when it is dropped,
+/// unless `answered` was called on it. So exchanges that still run on return count as silent. The
+/// caller gets the winner's guard, and must call `answered` once the peer has really responded.
 pub(crate) async fn first<'a, A: Display + Copy, T>(
     mut addresses: Vec<A>,
     lead: Duration,

@@ -114,7 +114,8 @@ impl Api {
                  KUBERNETES_MASTER or KUBERNETES_SERVICE_HOST",
         )?;
 
-        // The token and the authority are files of the service account, unless variables name others.
+        // The token and the CA certificate are files of the service account, which Kubernetes mounts
+        // into the pod, unless variables name other files.
         let file = |name: &str, usual: &str| variable(name).unwrap_or(format!("{ACCOUNT}/{usual}"));
         let token = match variable("KUBERNETES_AUTH_TOKEN") {
             // A token is never sent in clear text.
@@ -206,7 +207,7 @@ impl Api {
         let path = object.path()?;
         let deadline = Instant::now() + self.retry_time;
         let mut backoff = BACKOFF;
-        // Waiting does not bring a token that is not mounted.
+        // Fail at once if the token cannot be read: retrying does not mount the service account.
         self.authorization()?;
 
         loop {

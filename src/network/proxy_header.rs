@@ -46,6 +46,7 @@ pub async fn client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<
         None
     };
 
+    // The outer `None` means a malformed header. The inner one is a valid header without a client.
     let client = parsed.ok_or_else(|| {
         io::Error::other("it does not begin with a valid header of the PROXY protocol")
     })?;

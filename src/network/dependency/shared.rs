@@ -85,14 +85,19 @@ fn merge(text: &str) -> String {
     update(|ledger| ledger.merge(text, Clock::System.now()))
 }
 
-/// Keeps the file equal to the ledger, for ever, and ends all pauses if somebody deletes the file.
-/// The file is not synced: a lost entry costs only one more failure.
+/// Keeps the file at `path` equal to the ledger. Runs for ever, on a thread of its own.
+///
+/// A secret in the ledger is not sent again for a while. An operator can end that pause for all
+/// secrets by deleting the file, which this loop notices.
+///
+/// The file is not synced: a lost entry costs only one more failed login.
 fn keep_file(path: &Path) {
     let mut written = String::new();
     let mut file_exists = false;
     loop {
         if file_exists && matches!(path.try_exists(), Ok(false)) {
             tracing::info!("{FILE} was deleted, so refused credentials may be sent again");
+            // Adds an entry that voids the refusals of all accounts. Other nodes get it with the ledger.
             update(|ledger| ledger.end(ALL, Clock::System.now()));
             written = String::new();
             file_exists = false;

@@ -232,8 +232,11 @@ impl Endpoint {
         })
     }
 
-    /// Sends a request on an idle connection if there is one, and else on a new connection, to
-    /// `proxy` or directly to the server of `url`.
+    /// Sends a request on an idle keep-alive connection if there is one, and else on a new
+    /// connection, to `proxy` or directly to the server of `url`.
+    ///
+    /// A request that fails on an idle connection is sent again on a new one. That is safe, because
+    /// only endpoints with idempotent requests keep connections alive.
     async fn call_through(
         &self,
         proxy: Option<&Proxy>,
@@ -241,7 +244,8 @@ impl Endpoint {
         message: &Message<'_>,
         [connect_timeout, answer_timeout]: [Duration; 2],
     ) -> Result<Response, NoResponse> {
-        // HTTPS goes through a proxy tunnel, so the request is addressed to the server, not to the proxy.
+        // Only a plain HTTP request is addressed to the proxy, which forwards it. An HTTPS request
+        // goes through a tunnel in the proxy, and so is addressed to the server.
         let forwarding_proxy = if url.is_secure { None } else { proxy };
         // Connections are kept only for the endpoint's own URL, and not for that of a redirection.
         let idle_connections = if *url == self.url { self.kept.as_ref() } else { None };
@@ -283,7 +287,8 @@ impl Endpoint {
         let response =
             timeout(answer_timeout, answered).await.map_err(|_| "no answer in time")??;
 
-        // After a 5xx status, this address is tried last next time: another one of the host may do better.
+        // Dropping `attempt` without this call makes the next connection try this IP address last.
+        // That is wanted after a 5xx status: another address of the host may do better.
         if response.status < 500 {
             attempt.answered();
         }
@@ -413,7 +418,8 @@ async fn exchange(
         never = driving => never,
     };
 
-    // No reuse after an error: the server may not have read the whole request, and another address may do better.
+    // No reuse after an error: the server may not have read the whole request, and another address
+    // of the host may do better. A 404 only says that something does not exist, so it is no error here.
     let is_fit =
         response.as_ref().is_ok_and(|response| response.status < 300 || response.status == 404);
     if let (Some(idle_connections), Some(connection)) = (idle_connections, connection)

@@ -30,12 +30,16 @@ struct Turn {
 }
 
 impl FairScheduler {
-    /// Polls `work` on behalf of `user`. Between two polls for one user, every other ready task gets to run.
+    /// Runs `work`, a request of `user`, so that the user's requests together get no more of the
+    /// thread than a single task would.
     ///
-    /// If a poll takes long while other users are active, all requests of `user` then pause for as
-    /// long as that poll took.
+    /// All requests of a user queue for one lock, and only its holder is polled. Between two polls
+    /// for one user, every other ready task gets to run. If a poll takes long while other users are
+    /// active, all requests of `user` then pause for as long as that poll took.
     pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
+        // The state that all requests of this user share: the lock, which guards the earliest time
+        // of the next poll, and a clone of `present`, whose reference count tells who is active.
         let turn = self.users.get_or_insert_with(user, || Turn {
             next: Mutex::new(Instant::now()),
             _present: self.present.clone(),
@@ -49,15 +53,17 @@ impl FairScheduler {
                 tokio::task::yield_now().await
             }
 
-            // Poll `work` exactly once, and release the user's lock right after. A second call of
-            // the closure means that `work` was woken up: `None` sends it to the back of the queue.
+            // Poll `work` exactly once, and release the user's lock right after. If `work` is pending,
+            // the closure is called a second time when `work` is woken up. It then returns `None`,
+            // so that the loop queues for the lock again.
             let mut guard = Some(next_poll_at);
             let step = poll_fn(|cx| {
                 let Some(mut next_poll_at) = guard.take() else { return Poll::Ready(None) };
                 let began = Instant::now();
                 let polled = work.as_mut().poll(cx);
                 let took = began.elapsed();
-                // The scheduler and this user hold two of the references. Any more are other users.
+                // The scheduler and this user hold two references to `present`. Any more belong to
+                // other users, who then get the thread for as long as this poll took.
                 if took >= LONG_STEP && Arc::strong_count(&self.present) > 2 {
                     *next_poll_at = began + 2 * took;
                 }

@@ -79,9 +79,12 @@ impl Listener {
         let socket = tokio::net::TcpListener::from_std(self.socket.try_clone()?)?;
         let name = self.name;
         let slots = Arc::new(Semaphore::new(self.connections_max));
-        // A pool has a share for each client address, and room for a number of such shares.
+        // `Pool::new(share, shares)` allows each client address `share` units, and all addresses
+        // together `shares` times as many. One pool counts connections. The other counts those
+        // connections that need an enlarged buffer for very long request headers.
         let per_address = Pool::new(self.per_address_max, self.connections_max);
         let long_heads = Pool::new(LONG_HEADS_MAX, 2);
+        // The `reload` task looks for changed certificates, and signals the connections through this.
         let reloads = watch::Sender::new(());
 
         let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });
@@ -104,6 +107,7 @@ impl Listener {
                 }
             };
 
+            // Count the connection against the limit of its client address, or close it at once.
             let address = peer.ip().to_canonical();
             let mut address_slot = per_address.empty(&address.to_string());
             if !address_slot.try_grow_to(1) {

@@ -172,14 +172,16 @@ pub async fn serve(
 /// Serves the requests of one connection until the peer leaves, is too slow, or sends no valid HTTP.
 /// Fails only if the peer was still owed a response.
 ///
-/// A request with very long headers needs a larger buffer, and must get a slot in `long_head` first.
+/// A request with very long headers needs a larger buffer. The listener limits how many connections
+/// have one, so the connection must then first grow the reservation `long_head` by one slot.
 pub(super) async fn serve_within(
     stream: Box<dyn Stream>,
     limits: Limits,
     long_head: Reservation,
     handler: &Handler<'_>,
 ) -> Result<(), String> {
-    // `pace` tracks the phase of the connection and its deadline. The stream and `respond` update it.
+    // `pace` tracks the phase of the connection (idle, reading headers, handling, sending) and the
+    // deadline of that phase. The stream wrapper `Paced` and `respond` update it.
     let pace = Arc::new(Mutex::new(Pace::new(limits)));
     let peer = Peer::new(stream);
     let stream: Box<dyn Stream> =
@@ -205,7 +207,8 @@ pub(super) async fn serve_within(
     });
     let ended = driving.await;
 
-    // An error counts only if the peer still waits for a response.
+    // An error counts only if the peer still waits for a response. So the text about slow reading
+    // is never reported for the deadlines of an idle connection or of incomplete headers.
     let owes_response = pace.lock().owes_response();
     if owes_response { ended } else { Ok(()) }
 }

@@ -77,7 +77,8 @@ impl Upload {
         self.peer.clone()
     }
 
-    /// The next piece of the body, or none at its end. The caller limits the time and the size.
+    /// Returns the next piece of the body, decompressed if necessary, or `None` at the body's end.
+    /// The caller limits the time and the size.
     pub async fn piece(&mut self) -> Result<Option<Bytes>, Unread> {
         let gzip = match &mut self.coding {
             Coding::Plain => return receive(&mut self.incoming).await,
@@ -94,10 +95,12 @@ impl Upload {
         };
 
         // Fetch more compressed bytes only if the decompressor has no input and no output left.
+        // `packed` is its input. If its last call filled the output buffer, more output may follow.
         if gzip.packed.is_empty() && !gzip.was_full {
             match receive(&mut self.incoming).await? {
                 Some(packed) => gzip.packed = packed,
-                // The body may end between two gzip members, but not within one.
+                // Gzip data is a sequence of compressed streams, called members. The body may end
+                // between two members, but not within one.
                 None if gzip.member.is_none() => return Ok(None),
                 None => return Err(NOT_GZIP),
             }
@@ -151,6 +154,7 @@ impl Upload {
         bytes_max: usize,
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
+        // `announced` is the `Content-Length`, or 0 if the request has none.
         let announced = usize::try_from(self.incoming.size_hint().lower()).unwrap_or(usize::MAX);
         if announced > bytes_max {
             // Read and drop some of the body, so that a client that is still sending gets the refusal.
@@ -170,6 +174,8 @@ impl Upload {
                 if body.len() + piece.len() > bytes_max {
                     return Err(Unread::TooLong);
                 }
+                // Grow the reservation if the body exceeds it. If nothing is reserved yet, this may
+                // wait for `bytes_max`, because the final size is unknown. The excess is returned below.
                 make_room(reservation, body.len() + piece.len(), bytes_max).await?;
                 body.extend_from_slice(&piece);
             }

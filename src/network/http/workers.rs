@@ -50,8 +50,13 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Runs `work` on a worker thread with the time limit `time`, and holds `permit` until it ends.
-    /// Returns `None` if it panicked, or if no thread could be started.
+    /// Runs `work` on an idle worker thread, or on a new one. Returns `None` if `work` panicked, or
+    /// if no thread could be started.
+    ///
+    /// Nothing interrupts `work`: it must ask its `Job` between steps whether `time` is up.
+    ///
+    /// `permit` is the guard with which the caller limits the number of concurrent jobs, and thereby
+    /// of threads. It is held until `work` ends, even if this future is dropped earlier.
     pub async fn run<T: Send + 'static>(
         &self,
         permit: impl Send + 'static,
@@ -61,6 +66,7 @@ impl Workers {
         let job = Job::lasting(time);
         // Dropping this future drops `_waiter`, which tells the job that nobody wants its result.
         let _waiter = Waiter(job.is_dropped.clone());
+        // Only the simulation has a seeded random generator.
         let is_simulated = random::seeded(|_| ()).is_some();
         if is_simulated {
             // The deterministic simulation has only one thread, so no worker thread is started.
@@ -74,7 +80,8 @@ impl Workers {
         let idle_thread = self.idle.lock().pop();
         let thread = idle_thread.or_else(start)?;
 
-        // The task itself puts its thread back among the idle ones, before it gives up the permit.
+        // The task puts its thread back among the idle ones before it gives up the permit, so that
+        // the job that gets the permit next need not start another thread.
         let idle = self.idle.clone();
         let this_thread = thread.clone();
         let (reply, result) = oneshot::channel();

@@ -71,6 +71,7 @@ impl Acceptor {
             ));
         }
 
+        // The rules that map a client's principal to a user name, as in Kafka.
         let rules = settings("sasl.kerberos.principal.to.local.rules");
         let names = ShortNamer::parse(
             conf.default_realm().unwrap_or(&principal.realm),
@@ -241,6 +242,8 @@ fn establish_context(
 
     // Sequence numbers have 32 bits, and some clients send them signed.
     let clients_sequence = authenticator.sequence_number.unwrap_or_default() & 0xffff_ffff;
+    // The remaining messages are protected with the subkey that the client has proposed, or else with
+    // the ticket's key. This service never proposes a key of its own, hence `is_acceptors_key: false`.
     let key = authenticator.subkey.clone().unwrap_or_else(|| ticket_key.clone());
     let mut context = Context {
         client: authenticator.client,
@@ -267,9 +270,14 @@ fn establish_context(
 }
 
 impl Service {
-    /// Checks a client's request: the service's key must open the ticket, the ticket's key must open
-    /// the authenticator, both must be valid now, and the request must be new. Returns the
-    /// authenticator and the ticket's key.
+    /// Checks a client's AP-REQ, and returns its authenticator and the ticket's session key.
+    ///
+    /// 1. The service's key from the keytab must decrypt the ticket.
+    /// 2. The session key in the ticket must decrypt the authenticator, which must name the same client.
+    /// 3. The authenticator's time must be within the allowed clock skew, and the ticket valid now.
+    /// 4. The authenticator must not have been seen before, or else the request is a replay.
+    ///
+    /// A rejection is `temporary` if the same client may succeed at its next attempt.
     fn check(
         &self,
         request: &ApReq<'_>,
@@ -281,8 +289,8 @@ impl Service {
             return Err("the ticket is encrypted for a user, not for a service".into());
         }
 
-        // "Opening" is decrypting and checking the integrity. The server's name in a ticket is not
-        // protected, so it serves only the error message.
+        // `open` decrypts and checks the integrity. The server's name in a ticket is not protected, so
+        // it is used only for the error message.
         let ticket =
             self.keytab.open(&self.principal, &request.ticket.sealed).map_err(|cause| {
                 if *server == self.principal {
@@ -319,7 +327,8 @@ impl Service {
             return Err(format!("the ticket of {client} has expired").into());
         }
 
-        // Remembers the request for twice the clock skew: a timestamp ahead by the skew stays valid that long.
+        // Look the authenticator up among those seen lately, and add it. It is remembered for twice the
+        // allowed skew, because a timestamp that is ahead by the skew passes the check above for that long.
         let seen = self.replays.lock().check(
             &client.to_string(),
             request.authenticator.bytes,

@@ -164,10 +164,12 @@ impl Key {
         &self.bytes
     }
 
-    /// Derives the key for one purpose and key usage number. Each kind of message has its own usage number.
+    /// Derives a key from this one. Kerberos never uses a key directly: it derives a separate one for
+    /// each `purpose` (encryption, integrity, checksum) and each kind of message, which `usage` numbers.
     fn derive(&self, usage: u32, purpose: Purpose) -> Vec<u8> {
         let [a, b, c, d] = usage.to_be_bytes();
         let label = [a, b, c, d, purpose as u8];
+        // RFC 8009 gives the HMAC keys of this type 192 bits, although its AES key has 256.
         let length = match (self.encryption, purpose) {
             (Encryption::Aes256Sha384, Purpose::Checksum | Purpose::Integrity) => 24,
             _ => self.encryption.key_length(),
@@ -176,6 +178,8 @@ impl Key {
         // The older types derive keys by encryption (RFC 3961), the newer ones by HMAC (RFC 8009).
         let mut derived = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
+                // Stretch the label to one AES block ("n-fold"), and encrypt it. Encrypting the result
+                // again gives a second block, which a key of 256 bits needs.
                 let cipher = Cipher::new(&self.bytes);
                 let first = cipher.encrypt(fold(label));
                 [first, cipher.encrypt(first)].concat()
@@ -229,7 +233,8 @@ impl Key {
             self.encryption.hash(&integrity, parts).ct_eq(checksum).into()
         };
 
-        // The older types protect the plain text, the newer ones the encrypted text.
+        // The checksum of the SHA-1 types covers the plain text. That of the SHA-2 types covers the
+        // initialization vector, which is a block of zeros, and the cipher text.
         let mut plain = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
                 let plain = cipher.decrypt_all(sealed);

@@ -54,9 +54,10 @@ impl InitiatorExchange {
         flags[20] = WANTS_PROOF_AND_INTEGRITY;
 
         let [a, b, c, d, ..] = random::entropy();
-        // Some services read the sequence number as signed.
+        // Only 30 random bits, because some services read the sequence number as signed.
         let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
         let key = &self.credential.key;
+        // A new key that the client proposes for the remaining messages. The server may choose another.
         let subkey = Key::random(key.encryption());
         let authenticator = Authenticator {
             client: self.credential.client.clone(),
@@ -69,16 +70,19 @@ impl InitiatorExchange {
 
         let sealed = seal(key, usage::AP_REQ_AUTHENTICATOR, &authenticator.write());
         let request = ApReq::write(ApReq::MUTUAL, &self.credential.ticket, &sealed);
+        // Remember the microseconds: the server proves its identity by sending them back encrypted.
         self.state = State::Asked { microseconds: authenticator.microseconds, subkey, sequence };
         Ok(gss::frame(Kind::ApReq, &request))
     }
 
     /// Returns the answer to the server's message `challenge`, or `None` if the exchange is complete.
     pub(crate) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        // The state is `Over` until a step has succeeded, so an error ends the exchange for good.
         match std::mem::replace(&mut self.state, State::Over) {
             // The server proves that it has the ticket's key. The answer to that is empty.
             State::Asked { microseconds, subkey, sequence } => {
                 let proof = self.proof(challenge, microseconds)?;
+                // If the server (the "acceptor") has proposed a key, it replaces the client's subkey.
                 let is_acceptors_key = proof.subkey.is_some();
                 let key = proof.subkey.unwrap_or(subkey);
                 self.state = State::Proven { key, is_acceptors_key, sequence };

@@ -161,7 +161,8 @@ impl TicketRequest<'_> {
     }
 
     /// Returns a new nonce, which the reply must repeat, and the body of the request with that nonce.
-    /// Only the body of a login names the client.
+    /// Only the body of a login (AS-REQ) names the client. In a request for a further ticket
+    /// (TGS-REQ), the KDC takes the client from the ticket-granting ticket.
     fn body(&self, is_login: bool) -> (i64, Vec<u8>) {
         // The bits of `KDCOptions`, which RFC 4120 counts from the highest one.
         const RENEWABLE: u32 = 1 << (31 - 8);
@@ -176,7 +177,7 @@ impl TicketRequest<'_> {
         };
 
         let [a, b, c, d, ..] = random::entropy();
-        // Some KDCs read the nonce as signed.
+        // Only 31 random bits, because some KDCs read the nonce as signed.
         let nonce = i64::from(u32::from_be_bytes([a, b, c, d]) >> 1);
 
         let encryptions: Vec<_> =
@@ -219,11 +220,14 @@ impl Request {
     /// its ticket with the session key.
     pub(super) fn reply(&self, reply: &[u8], keys: &[Key]) -> Result<Credential, String> {
         let malformed = |_: Malformed| "the KDC's reply is malformed".to_owned();
+        // The outer layer of the reply is in clear text. `sealed` is its encrypted part, which has the
+        // session key, the nonce and the ticket's times.
         let (client, ticket, sealed) = self.outer(reply).map_err(malformed)?;
         if client != self.client {
             return Err(format!("the KDC's reply is for {client}"));
         }
 
+        // The key usage number, from which the key is derived, differs between AS-REP and TGS-REP.
         let usage = if self.kind == LOGIN { LOGIN_REPLY } else { TICKET_REPLY };
         let Some(content) = keys.iter().find_map(|key| sealed.open(key, usage)) else {
             return Err(format!("the KDC has a different key for {client}: create a new keytab"));

@@ -26,7 +26,8 @@ impl Krb5Conf {
         let configured_path = property("java.security.krb5.conf");
         let mut conf = Self::default();
 
-        // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is then optional.
+        // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is
+        // then optional. They are added before the file is read, because the first value of a name wins.
         let realm_override =
             property("java.security.krb5.realm").zip(property("java.security.krb5.kdc"));
         if let Some((realm, kdcs)) = &realm_override {
@@ -238,7 +239,8 @@ impl Krb5Conf {
             return configured;
         }
 
-        // The path goes up from `from` to the nearest ancestor of both, and down to `to`.
+        // The path goes up from `from` to the nearest ancestor of both, and down to `to`. The ancestors
+        // of `A.B.C` are `B.C` and `C`, in that order, so the common ones are at the ends of the lists.
         let mut up = ancestors(from);
         let mut down = ancestors(to);
         let mut common = None;
@@ -247,7 +249,8 @@ impl Krb5Conf {
             down.pop();
         }
 
-        // If one realm is an ancestor of the other, the path ends there.
+        // The lists lack the two realms themselves. So if one realm is an ancestor of the other,
+        // `common` is that realm's parent, which the path does not reach.
         if up.last().is_some_and(|top| top == to) || down.last().is_some_and(|top| top == from) {
             common = None;
         }

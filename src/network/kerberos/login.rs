@@ -114,6 +114,8 @@ impl Login {
         now_ms: Millis,
     ) -> Result<InitiatorExchange, String> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
+        // The cache `tickets` is locked for as long as a request to a KDC takes. `latest` has a copy of
+        // each host's ticket, so that a connection with a valid ticket need not wait for that lock.
         let cached = self.latest.lock().get(&host).cloned();
         if let Some(ticket) = cached.filter(|ticket| now_ms < ticket.ends_at_ms) {
             // If the lock is taken, a fetch is under way, and a later connection tries again.
@@ -134,7 +136,8 @@ impl Login {
         Ok(InitiatorExchange::new(ticket, now_ms))
     }
 
-    /// Gets a ticket for the service on `host` in a separate task, and caches it for later connections.
+    /// Gets a ticket for the service on `host` in a separate task, and puts it into `latest`, where
+    /// later connections find it without waiting. The task holds the lock on `tickets` until it ends.
     ///
     /// The task outlives its caller. Otherwise a connection could time out before a responsive KDC is
     /// found, and the next connection would start with the first KDC again.
@@ -172,10 +175,12 @@ impl Login {
         host: &str,
         now_ms: Millis,
     ) -> Result<Credential, String> {
+        // Get or renew the ticket-granting ticket, with which service tickets are requested.
         self.refresh(tickets, now_ms).await?;
         let Some(granting) = &tickets.granting else { return Err("there is no ticket".to_owned()) };
 
-        // No new ticket can outlast the ticket-granting ticket, so asking for one may be of no use.
+        // Use the cached ticket if it is not due for renewal. Also use it if it lasts as long as the
+        // ticket-granting ticket, because no new ticket can outlast that.
         let cached = tickets.services.get(host).filter(|ticket| now_ms < ticket.ends_at_ms);
         if let Some(ticket) = cached
             && (self.is_fresh(ticket, now_ms) || ticket.ends_at_ms >= granting.ends_at_ms)
@@ -192,6 +197,7 @@ impl Login {
             (Err(error), None) => return Err(error),
         };
 
+        // Bounds the cache in the simplest way: the tickets can be fetched again.
         if tickets.services.len() >= SERVICES_MAX {
             tickets.services.clear();
         }
@@ -206,8 +212,11 @@ impl Login {
         now_ms < ticket.starts_at_ms.saturating_add(fresh_ms)
     }
 
-    /// Ensures that there is a ticket-granting ticket. One that expires soon stays in use while no new one can be
-    /// obtained.
+    /// Ensures that `tickets` has a ticket-granting ticket. Gets a new one from the keytab or from the
+    /// ticket cache of `kinit` if the current one is missing, expired or due for renewal.
+    ///
+    /// A ticket that is due for renewal stays in use while no new one can be obtained. Attempts to
+    /// renew it are at least `pause_ms` apart (`sasl.kerberos.min.time.before.relogin`).
     async fn refresh(&self, tickets: &mut Tickets, now_ms: Millis) -> Result<(), String> {
         let is_usable = tickets.granting.as_ref().is_some_and(|ticket| now_ms < ticket.ends_at_ms);
         let is_fresh =
@@ -226,6 +235,7 @@ impl Login {
         };
 
         tickets.paused_until_ms = now_ms + self.pause_ms;
+        // Record the KDC's health, which the node reports to operators.
         match &outcome {
             Ok(_) => self.dependency.accepted(),
             // `log_in` has reported the refusal, which must not be shown as an outage.
@@ -250,9 +260,11 @@ impl Login {
 
     /// Gets a ticket-granting ticket for `user` with the keys of `keytab`.
     ///
-    /// The first request has no pre-authentication. If the KDC demands that, a second one has it.
-    /// A wrong key then counts towards locking the account, so keys that the KDC has refused are not
-    /// sent again for a while: `admit` fails for them.
+    /// The first request has no pre-authentication. If the KDC demands that, a second request has it.
+    ///
+    /// Pre-authentication with a wrong key counts towards locking the account. So keys that the KDC has
+    /// refused are not sent again for a while. Two records tell of such a refusal: `dependency` knows
+    /// those of this process, and `Attempt` those that the nodes of the cluster have shared.
     async fn log_in(
         &self,
         user: &Principal,
@@ -278,6 +290,7 @@ impl Login {
         };
 
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
+        // `admit` fails if the KDC has refused these keys lately. It knows them by a hash.
         let credential = Fingerprint::new(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
         self.dependency.admit(credential).map_err(failed)?;
 
@@ -288,20 +301,22 @@ impl Login {
             Err(refusal) => return Err(failed(refusal.to_string())),
         };
 
-        // A keytab may have key types that the account lacks. Try only once: failed pre-authentications lock accounts.
+        // A keytab may have key types that the account lacks, and trying one after the other could lock
+        // the account. So pick one key, of a type that the KDC has named in its refusal.
         let preferred_key = kdc_encryptions
             .iter()
             .find_map(|number| keys.iter().find(|key| key.encryption().number() == *number));
         let proven = request.login(preferred_key.or(keys.first()), now_ms);
 
-        // A node has several logins with one keytab. They try it one after the other, and each
-        // checks again whether the one before was refused.
+        // A node has several logins with one keytab. They pre-authenticate one after the other, and
+        // each checks again whether the keys were refused while it waited for the lock.
         static PROVING: Mutex<()> = Mutex::const_new(());
         let _turn = PROVING.lock().await;
         self.dependency.admit(credential).map_err(failed)?;
 
-        // The attempt does not wait for the cluster's turn: the connection to the controller may
-        // need this very login.
+        // Check whether any node has had these keys refused. An `Attempt` could also ask the controller
+        // to let only one node try at a time. This one does not, because the connection to the
+        // controller may need this very login.
         let secret = keys.iter().flat_map(Key::bytes).copied().collect::<Vec<_>>();
         let mut attempt = Attempt::new(&format!("kerberos {user}"), "", &secret);
         if attempt.is_held_back() {
@@ -314,6 +329,7 @@ impl Login {
         match &reply {
             Ok(_) => attempt.accepted(),
             Err(refusal) if refusal.code == Refusal::WRONG_KEY => {
+                // When `attempt` is dropped, this flag adds the refusal to the cluster's record.
                 attempt.is_refused = true;
                 self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
             }
@@ -365,8 +381,11 @@ impl Login {
         Err(errors.join("; "))
     }
 
-    /// The principals that the service on `host` may have. The first is Java's: with the host's full name, in the realm
-    /// of that name or else in the default one. The others have the name as it was given, and the client's realm.
+    /// Returns the principals that the service on `host` may have, the most likely first.
+    ///
+    /// The first is the one that Java uses: it has the host's fully qualified name, and the realm to
+    /// which `krb5.conf` maps that name, or else the default realm. The others are fallbacks, with the
+    /// host name as it was given, or with the client's realm instead of the default realm.
     async fn names_of_service(&self, host: &str, client_realm: &str) -> Vec<Principal> {
         let mut hosts = vec![host.to_owned()];
         if self.conf.completes_hosts() {
@@ -377,7 +396,8 @@ impl Login {
                 .ok()
                 .flatten()
                 .map(|full| full.trim_end_matches('.').to_ascii_lowercase());
-            // DNS responses are not authenticated, so they may only append a domain.
+            // DNS responses are not authenticated, and a forged one could name an attacker's host. So
+            // the full name is used only if it is the given name with a domain appended.
             if let Some(full) = full
                 && full.starts_with(&format!("{host}."))
             {
@@ -410,6 +430,8 @@ impl Login {
         let mut granting = granting.clone();
         let trust_path = self.conf.realms_between(&granting.client.realm, &service.realm);
         for _ in 0..REALMS_MAX {
+            // Ask the KDC for which `granting` is valid: for the service's ticket if that KDC is the
+            // service's, and else for a ticket-granting ticket of a realm nearer to the service's.
             let is_in_service_realm = granting.granting_realm() == Some(service.realm.as_str());
             let ticket = if is_in_service_realm {
                 let is_renewal = false;
@@ -473,6 +495,7 @@ impl Login {
             may_be_referred: !is_renewal,
         };
 
+        // A ticket-granting ticket is for `krbtgt/REALM`, which names the realm whose KDC accepts it.
         let realm = granting.granting_realm().unwrap_or(&granting.server.realm);
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
         let keys = std::slice::from_ref(&granting.key);

@@ -191,20 +191,24 @@ impl Directory {
         (self.settings.refresh / 4).max(Duration::from_millis(1))
     }
 
-    /// Looks up the user `name`, on the `reusable` connection if there is one, and then on one server
-    /// after the other. After a success, the connection is left in `reusable` for the next search.
+    /// Looks up the user `name`: first on the `reusable` connection if there is one, and then on one
+    /// server after the other, until one gives a usable answer or all have been tried. After a
+    /// success, the connection is left in `reusable` for the next search.
     async fn look_up(
         &self,
         reusable: &mut Option<Connection>,
         name: &str,
     ) -> Result<Answer, Trouble> {
+        // Each `attempts.for_searches()` connects to the next server that has not been tried, and binds
+        // as the node's own account. `unusable` keeps the reason if a server's answer was of no use.
         let mut attempts = self.servers.attempts(&self.settings);
         let mut unusable = None;
         loop {
             let mut connection = match reusable.take() {
                 Some(connection) => connection,
                 None => match (attempts.for_searches().await, &unusable) {
-                    // No server is left. An unusable answer says more than the last failure to connect.
+                    // No further connection can be made. Report the unusable answer of an earlier
+                    // server, which says more than the failure to connect.
                     (Err(_), Some(why)) => return Err(attempts.give_up(String::clone(why))),
                     (connection, _) => connection?,
                 },
@@ -258,13 +262,16 @@ impl Directory {
         in_time(asking).await.map_err(|trouble| no_answer(name, &trouble))
     }
 
-    /// Caches an answer about `name`. If that replaces a different answer, the old lease ends.
+    /// Caches the directory's answer about the user `name`. If it equals the cached answer, that one
+    /// counts as confirmed now. Otherwise it replaces the cached answer and ends its lease, and with
+    /// that the user's logins. Fails if the cache is full of users who are in use.
     fn store(&self, name: &str, answer: Answer) -> Result<Arc<CachedUser>, Failure> {
         let (entry, password) = answer;
         let mut users = self.users.lock();
         let now = Instant::now();
         let times = Times { confirmed: now, used: now, retry_at: None };
-        // What is known about right and wrong passwords survives a change of the entry.
+        // What is known about right and wrong passwords survives a change of the entry. But if the
+        // user has a new password, `note_version` forgets the wrong ones: one of them may be right now.
         let passwords = users.get(name).map(|cached| cached.passwords.clone()).unwrap_or_default();
         passwords.note_version(&password);
 
@@ -304,7 +311,8 @@ impl Directory {
             return Err(refusal(why.to_owned()));
         }
 
-        // Use the cached entry of this user, if there is one, and else ask the directory.
+        // Use the cached entry of this user, if there is one, and else ask the directory. The cache is
+        // keyed by the directory's spelling of a name, which `spellings` has from earlier logins.
         let spelled = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
         let usable = self.cached_user(&spelled).filter(|cached| {
             cached.entry.name == spelled && cached.entry.distinguished_name.is_some()
@@ -313,14 +321,15 @@ impl Directory {
             Some(cached) => cached,
             None => {
                 let (entry, password_state) = self.ask(name).await?;
-                // Fails for an unknown or barred user, who is then not cached.
+                // Called only for its error: an unknown or barred user is refused, and is not cached.
                 bind_name(&entry, name)?;
                 self.store(&entry.name.clone(), (entry, password_state))?
             }
         };
 
         let mut is_right = self.check_password(&cached, name, password).await?;
-        // A refusal renews the answer. If that shows that the entry has moved, try the new one.
+        // After a failed bind, `check_password` has looked the user up again. If the entry has changed,
+        // for example by moving to another distinguished name, try the password with the new entry.
         if let Some(newer) = self.cached_user(&cached.entry.name)
             && !is_right
             && newer.entry != cached.entry
@@ -341,17 +350,21 @@ impl Directory {
         Ok(Identity::for_user(&cached.entry.name))
     }
 
-    /// Returns whether `password` is that of the user, and binds only if earlier results do not tell.
+    /// Returns whether `password` is that of the user. Each failed bind counts towards locking the
+    /// account, so a wrong password is "held back": for a while it is refused without a bind.
     ///
-    /// A right password counts for the refresh interval, and during an outage for the retry timeout.
-    /// A wrong one is "held back": for a while no node sends it to the directory again, because each
-    /// failed bind counts towards locking the account.
+    /// 1. Accept a password that the directory has confirmed within the refresh interval.
+    /// 2. Refuse a password that is held back, on this node or in the record that all nodes share.
+    /// 3. Bind with the password. If the directory does not answer, accept a password that it has
+    ///    confirmed within `retry_timeout`.
+    /// 4. If the bind fails, look the user up again to learn why, and hold the password back.
     async fn check_password(
         &self,
         cached: &CachedUser,
         name: &str,
         password: &str,
     ) -> Result<bool, Failure> {
+        // `entry` is the user's distinguished name. This fails for an unknown or barred user.
         let entry = bind_name(&cached.entry, name)?;
         let passwords = &cached.passwords;
         // The lock on the last right password also lets only one check of this user run at a time.
@@ -370,7 +383,8 @@ impl Directory {
             return Ok(false);
         }
 
-        // Take turns with the other nodes, which may be about to learn that the password is wrong.
+        // Only one node of the cluster binds as this user at a time, so wait for the others: they may be
+        // about to learn that the password is wrong. There is no wait during an outage of the directory.
         let account_name = format!("ldap {}", entry.to_lowercase());
         let mut attempt =
             Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
@@ -395,6 +409,7 @@ impl Directory {
             *last_right = Some((credential, Instant::now()));
             return Ok(true);
         }
+        // `age` is set only for the last right password, which the directory has now refused.
         if age.is_some() {
             *last_right = None;
         }
@@ -404,12 +419,15 @@ impl Directory {
             |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
         hold_back(LOCKING_PAUSE);
 
-        // The password may be right after all if the account is locked for a while, or if its entry
-        // has moved. Then it is held back only for a short time, and only on this node.
+        // A failed bind does not prove the password wrong if the account is locked for a while, or if
+        // its entry has moved. Then the password is held back only for one refresh interval, and only on
+        // this node. Otherwise `is_refused` makes `attempt` tell all nodes when it is dropped.
         attempt.is_refused = bound == Bind::Wrong;
         if let Ok((latest, password_state)) = self.ask(&cached.entry.name).await {
             attempt.is_refused &=
                 !password_state.is_locked && bind_name(&latest, name) == Ok(entry);
+            // The nodes record refusals per version of the user's password. Record this one for the
+            // version that the directory has just reported, too.
             attempt.meets(password_state.version.as_deref().unwrap_or_default());
             self.store(&cached.entry.name, (latest, password_state))?;
         }
@@ -429,8 +447,11 @@ impl Directory {
             .map_err(|trouble| (!matches!(trouble, Trouble::Outage(_)), trouble.text().to_owned()))
     }
 
-    /// Adds the directory's groups to a user who has logged in. `is_listed` says that the directory has checked the
-    /// password, so that the user must be in it.
+    /// Adds the directory's groups to the groups that a user's login has brought. The result has the
+    /// lease of the directory's answer, so the login ends when that answer changes.
+    ///
+    /// `is_listed` says that the directory has checked the password, so the user must have an entry.
+    /// A user who has logged in by other means need not have one, but must not be barred.
     pub async fn member(&self, user: Principal, is_listed: bool) -> Result<Member, Failure> {
         let name = user.name();
         let cached = match self.cached_user(name) {
@@ -447,15 +468,17 @@ impl Directory {
         let groups = if entry.distinguished_name.is_some() && entry.name == name {
             let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
             let groups = Groups::new(names).map_err(refusal)?;
-            // "Partial" says that groups may be missing, so the denials of all groups apply.
+            // "Partial" marks a list from which groups may be missing. The user could be in any group
+            // then, so the ACLs that deny something to any group apply.
             if login_groups.is_partial() || entry.groups.is_partial() {
                 groups.partial()
             } else {
                 groups
             }
         } else {
-            // The directory ignores case and spaces. Another spelling may be another user, or a way
-            // round a denial. So the entry's groups count for denials, but grant nothing.
+            // The user has no entry, or one with another spelling, since the directory ignores case and
+            // spaces. That may be another user, or an attempt to evade a denying ACL. So the entry's
+            // groups count for ACLs that deny, but grant nothing.
             login_groups.clone().perhaps_in(&entry.groups)
         };
         Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
@@ -496,19 +519,25 @@ impl Directory {
         due.into_iter().map(|(_, user)| user).collect()
     }
 
-    /// Renews the answers that are due, and looks for the end of an outage. Call it each second.
+    /// Does the background work, and is to be called each second: ends the cached answers that are too
+    /// old, checks whether the servers can be reached, and renews the answers that are due.
     pub async fn refresh(&self) {
         // `due` also ends the answers that are too old, even while an earlier call still holds the
         // lock below and waits for the directory.
         let due = self.due();
         let Ok(mut last_probe) = self.renewing.try_lock() else { return };
+        // "Troubled" means that no server could be reached, or that the node's own account is refused.
+        // Logins do not wait for the directory during an outage, so look for its end here.
         let mut connection = None;
         if self.servers.is_troubled() {
             connection = self.servers.attempts(&self.settings).for_searches().await.ok();
         }
 
-        // Probe the servers without a password, so that nodes that have no users add nothing to the
-        // failures of the account.
+        // Keep the servers' health up to date with a connection that sends no password, and so cannot
+        // help to lock the node's account. That is needed in two cases:
+        // - The account is refused and the servers were away too. While its password is held back, the
+        //   attempt above does not connect, and would not notice that they are back.
+        // - No answer is due, so nothing else would contact them. Once per refresh interval is enough.
         let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
         if is_held_back
             || (due.is_empty()
@@ -539,7 +568,8 @@ impl Directory {
             }
             Ok(answer) => {
                 tracing::info!(user = name, "a user has changed in the directory; its logins end");
-                // A barred user is looked up at each login, and so is back as soon as the bar is lifted.
+                // Storing the new answer ends the lease of the old one. A barred user is dropped from
+                // the cache instead, and so is looked up at each login and is back once the bar is lifted.
                 if answer.0.bar.is_some() || self.store(name, answer).is_err() {
                     self.end(name, cached);
                 }
@@ -552,8 +582,8 @@ impl Directory {
                 );
                 self.end(name, cached);
             }
-            // The node's own account is refused, or all servers are away. Neither says anything about
-            // this user.
+            // The node's own account is refused, or no server can be reached (`check` fails). Neither
+            // says anything about this user.
             Err(Trouble::Refused(_)) => {}
             Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
             // Only this search has failed. Try it again later, so that it does not hold up the

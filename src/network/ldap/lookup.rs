@@ -117,9 +117,11 @@ fn primary_group(entry: &LdapSearchResultEntry) -> Option<String> {
     Some(format!("S-{revision}-{authority}-{}-{last}", domain.join("-")))
 }
 
-/// Looks up the user `name`, with its groups if the settings ask for them. A user that does not exist
-/// is no error, but an entry without a distinguished name. The entry's `bar` gives the reason why the
-/// user must not log in. The second result is what the entry says about the password.
+/// Looks up the user `name`, with its groups if the settings ask for them.
+///
+/// A user that does not exist is no error, but gives an `Entry` without a distinguished name. If the
+/// user must not log in, the entry's `bar` has the reason. The second result is what the directory
+/// says about the user's password: when it last changed, and whether the account is locked.
 pub(super) async fn user(
     connection: &mut Connection,
     settings: &Settings,
@@ -128,6 +130,8 @@ pub(super) async fn user(
     let attribute = &settings.users.name_attribute;
     let filter = settings.users.filter.as_ref();
     let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
+    // The attributes, under the names that various servers use, that tell whether the account is
+    // disabled or locked, when its password changed, and which its primary group is.
     let attributes =
         [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
     let users = &settings.users;
@@ -137,8 +141,9 @@ pub(super) async fn user(
     let mut user = Entry { name: name.to_owned(), ..Entry::default() };
     let password = matches.first().map(Password::from_entry).unwrap_or_default();
     match &matches[..] {
-        // A user whom the filter leaves out may still log in with an OAuth token. Find the entry
-        // without the filter, so that the ACLs that deny its groups still apply.
+        // A user whom the filter leaves out gets no distinguished name, and so cannot log in with a
+        // password, but may still do so with an OAuth token. Find the entry without the filter, only
+        // to look up its groups below, so that the ACLs that deny those groups still apply.
         [] if filter.is_some() && settings.groups.is_some() => {
             matches =
                 connection.search(users, settings.page_size, &[Some(&named)], &attributes).await?;
@@ -150,13 +155,13 @@ pub(super) async fn user(
                 user.distinguished_name = Some(entry.dn.clone());
                 user.bar = is_disabled(entry)?.then_some("a disabled user");
             }
-            // With two names a user could choose the one without a denial.
+            // An entry with two names could log in under the name that no ACL denies.
             _ => user.bar = Some("a user without exactly one value of ldap.user.name.attribute"),
         },
         _ => user.bar = Some("a name that several users have"),
     }
 
-    // A search for groups that fails must not hide that the user is disabled.
+    // Skip the groups of a barred user: if that search failed, its error would hide the bar.
     if let Some(search) = settings.groups.as_ref()
         && user.bar.is_none()
     {
@@ -165,8 +170,11 @@ pub(super) async fn user(
     Ok((user, password))
 }
 
-/// Finds the groups of the user `name`, whose entries are `entries`. If some groups may be missing,
-/// the result is partial, so that the denials of all groups apply.
+/// Finds the groups of the user `name`, whose entries in the directory are `entries`, including the
+/// groups that those groups are in.
+///
+/// If some groups may be missing, the result is marked as partial. The user could then be in any
+/// group, so every ACL that denies something to a group applies.
 async fn groups(
     connection: &mut Connection,
     settings: &Settings,
@@ -176,8 +184,9 @@ async fn groups(
 ) -> Result<Groups, Trouble> {
     static WARNINGS: LogRateLimit = LogRateLimit::new();
     let primary = entries.iter().filter_map(primary_group);
-    // A group may list the user by distinguished name or by a value made from the user's name.
-    // Active Directory does not list the members of a primary group, so that is found by its SID.
+    // The search conditions for the user's direct groups. A group may list the user by distinguished
+    // name or by a value made from the user's name. Active Directory does not list the members of a
+    // primary group, so that group is found by its security identifier (SID).
     let direct: Vec<_> = entries
         .iter()
         .map(|entry| entry.dn.clone())
@@ -186,8 +195,8 @@ async fn groups(
         .chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid)))
         .collect();
 
-    // First follow nested groups even through groups outside the filter. `gap` is the reason why
-    // groups may be missing.
+    // The settings may have a filter for groups. First try the complete search, which also follows
+    // nesting through groups outside that filter. `gap` is the reason why groups may be missing.
     connection.was_referred = false;
     let follows_any_group = true;
     let complete =
@@ -205,6 +214,8 @@ async fn groups(
         groups => (groups?, None),
     };
 
+    // A search has met a referral to another server. Referrals are never followed, which leaves a gap
+    // if the operator has asked for them, and so counts on the groups there.
     if connection.was_referred && settings.minds_referrals {
         gap =
             Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
@@ -226,7 +237,8 @@ fn listing(settings: &Settings, member: String) -> LdapFilter {
     LdapFilter::Equality(settings.members.attribute.clone(), member)
 }
 
-/// Collects the groups that meet one of the conditions in `pending`, and the groups that those are in.
+/// Collects the groups that meet one of the search conditions in `pending`, and then the groups that
+/// those are in, and so on. Each condition matches the groups of one member.
 ///
 /// Only groups that pass the filter of the settings count. If `follows_any_group`, the way to them
 /// may lead through groups that do not pass it.
@@ -253,7 +265,8 @@ async fn collect_nested_groups(
             names.extend(group_names.into_iter().map(str::to_owned));
         }
 
-        // Each new group may itself be a member of further groups.
+        // Each new group may itself be a member of further groups, so it adds a condition. To follow
+        // the groups outside the filter too, repeat the search without the filter.
         if follows_any_group && filter.is_some() {
             matches = connection.search(search, settings.page_size, &[Some(&batch)], &[]).await?;
         }

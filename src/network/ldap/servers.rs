@@ -110,20 +110,26 @@ impl Attempts<'_> {
         Trouble::Unusable(why)
     }
 
-    /// Connects to the next server that answers, and binds as the account for searches. If its
-    /// password is refused, this tries once more with the setting's latest value.
+    /// Connects to the next server that answers, and binds as the node's own account for searches,
+    /// if one is configured.
+    ///
+    /// The account's password may have been rotated. So if it is refused, this tries once more, with
+    /// the setting's latest value.
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
         let first_server = self.tried;
         let mut is_first = true;
         loop {
+            // While the directory refuses the password, `value` reads the setting again.
             let password = secret.value(dependency).await;
             let fingerprint = Fingerprint::new(&[PASSWORD, name, &password]);
             let account = Account { name, password: &password, fingerprint };
+            // `admit` fails if this password was refused lately, on this node or on another. It is then
+            // not sent again for a while, because failed binds lock the account.
             let outcome = match self.admit(account) {
-                // The refusal of this password has ended, perhaps because another node has succeeded
-                // with a new one. If the setting has a new value, start again with that.
+                // This password was refused before, and may now be sent again, perhaps because another
+                // node has succeeded with a new one. If the setting has changed, use the new value.
                 Ok(()) if dependency.is_refusing() && secret.has_replaced(&password).await => {
                     continue;
                 }
@@ -142,8 +148,11 @@ impl Attempts<'_> {
         }
     }
 
-    /// Connects to the next server that answers, and binds as `account` if there is one. If no server
-    /// has answered any of these attempts, an outage begins.
+    /// Connects to the next server that answers, and binds as `account` if there is one. Each call
+    /// goes on with the servers that earlier calls on this object have not tried.
+    ///
+    /// If none of these calls has reached a server, this records an outage. Until a server answers
+    /// again, logins do not wait for the directory.
     pub(super) async fn connect(
         &mut self,
         account: Option<Account<'_>>,
@@ -152,15 +161,16 @@ impl Attempts<'_> {
         while self.tried < addresses.len() {
             let index = (self.first + self.tried) % addresses.len();
             self.tried += 1;
-            // Noted before the attempt, so that if this lookup runs out of time, the next one does not
-            // begin with the servers that have failed already.
+            // The next lookup begins with the `preferred` server. Set it before the attempt, so that if
+            // this lookup runs out of time, the next one skips the servers that have failed already.
             self.servers.preferred.store(index, Ordering::Relaxed);
             let server = &addresses[index];
             match self.open(server, account).await {
                 Err(Trouble::Outage(why)) => {
                     self.errors.push(format!("{}:{}: {why}", server.host, server.port));
                 }
-                // A refusal is not tried on the other servers: they count failures together.
+                // The server has answered. If it refuses the password, the other servers are not tried,
+                // because all of them count failed binds together.
                 outcome => {
                     self.has_connected = true;
                     self.servers.reached();
@@ -191,7 +201,9 @@ impl Attempts<'_> {
         let Account { name, password, fingerprint: credential } = account;
         let dependency = &self.servers.dependency;
 
-        // Wait for other binds, on this node and on others: one of them may get the password refused.
+        // Failed binds lock the account, so only one bind runs at a time: the lock orders those of this
+        // node, and `wait_for_turn` those of the cluster. Then check that none of the earlier ones got
+        // this password refused. The lock also guards the time of the last look at the expiry.
         let mut expiry_looked_up = self.servers.binding.lock().await;
         let mut attempt = account.attempt();
         attempt.wait_for_turn().await;
@@ -202,6 +214,7 @@ impl Attempts<'_> {
                 dependency.accepted();
                 attempt.accepted();
 
+                // Learn when the password expires, so that the node can warn operators in time.
                 let is_expiry_known = expiry_looked_up.is_some_and(|(same, time)| {
                     same == credential && time.elapsed() < EXPIRY_INTERVAL
                 });
@@ -218,10 +231,12 @@ impl Attempts<'_> {
             }
             Bind::Wrong => {
                 let why = refusal(name);
+                // When `attempt` is dropped, this flag makes the refusal known to all nodes.
                 attempt.is_refused = true;
                 dependency.refused(credential, LOCKING_PAUSE, &why);
                 Err(Trouble::Refused(why))
             }
+            // The server has not judged the password, so it is not held back. The next server is tried.
             Bind::Barred => {
                 Err(Trouble::Outage(format!("the server does not let {name} bind now")))
             }

@@ -133,7 +133,8 @@ fn address(url: &str, has_tls: bool) -> Option<(Address, String)> {
 }
 
 impl Settings {
-    /// Reads `given`, whose keys lack the prefix `ldap.`. An error never has a secret.
+    /// Reads the settings in `given`, whose keys lack the prefix `ldap.`. `has_groups` says whether
+    /// the groups of users are to be looked up. An error never contains a secret.
     pub(super) fn read(given: &BTreeMap<String, String>, has_groups: bool) -> Result<Self, String> {
         let tls = tls::Client::load(&|key: &str| given.get(key).cloned())
             .map_err(|why| format!("the settings ldap.ssl.*: {why}"))?;
@@ -149,11 +150,12 @@ impl Settings {
         let servers = servers.ok_or_else(|| {
             format!("ldap.{URL} must have addresses such as ldaps://host:636, separated by spaces")
         })?;
+        // The base DN in the path of the first URL. All searches are below it.
         let root = servers.first().map(|(_, root)| root.clone()).unwrap_or_default();
 
-        // These settings are only checked.
+        // The values of these three settings are only checked.
         unread.one_of("java.naming.security.authentication", &["simple", "none"])?;
-        // The caller has decided by it whether groups count.
+        // The caller has already read this one, and passes it as `has_groups`.
         unread.one_of("group.authorization.enable", &["true", "false"])?;
         unread.one_of("search.mode", &["groups"])?;
 
@@ -176,6 +178,7 @@ impl Settings {
         let settings = Self {
             servers: servers.into_iter().map(|(server, _)| server).collect(),
             start_tls: unread.one_of("starttls.enable", &["false", "true"])? == "true",
+            // `watched` has the node report the certificates when they are about to expire.
             tls: tls.watched("connections to LDAP".to_owned(), tls::Role::Outbound),
             account,
             users: unread.search("user", ["ou=users", "person", "uid"], &root)?,
@@ -194,6 +197,8 @@ impl Settings {
             ),
         };
 
+        // A cached answer is renewed after `refresh`, and dropped if it is still unconfirmed after
+        // `retry_timeout`. Dropping it ends the user's logins, so there must be time to retry.
         if settings.retry_timeout < 2 * settings.refresh {
             return Err(
                 "ldap.retry.timeout.ms must be at least twice ldap.refresh.interval.ms".into()

@@ -22,10 +22,13 @@ pub fn check_change(
         return Ok(());
     }
 
+    // Compare the two PLAIN login modules. Each has the users that a node accepts, and the name and
+    // password with which the node itself logs in.
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
-    // During the change, old and new nodes must accept each other's logins. The change is also
-    // allowed if nodes could not log in to each other with the old users either.
+    // `admits(server, client)` tells whether a node with the first module accepts a node with the
+    // second. During the change, old and new nodes must accept each other's logins. The change is
+    // also allowed if nodes could not log in to each other with the old users either.
     if !admits(old, old) || (admits(new, old) && admits(old, new)) {
         return Ok(());
     }

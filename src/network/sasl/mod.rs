@@ -264,6 +264,7 @@ impl Server {
                 continue;
             }
 
+            // Refuse a custom Java callback handler, which cannot run here.
             check_handler_class(mechanism, settings)?;
 
             match mechanism {
@@ -284,6 +285,7 @@ impl Server {
             .and_then(|mechanism| settings(*mechanism, "delegation.token.secret.key"));
         let plain = plain::Accounts::new(&plain);
         let scram = scram::server::Keys::new(token_key);
+        // This handler class makes PLAIN check passwords against an LDAP directory.
         let has_directory = mechanisms.contains(&Mechanism::Plain)
             && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
                 == Some(LDAP_HANDLER);

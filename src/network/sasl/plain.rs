@@ -48,6 +48,8 @@ impl Accounts {
     }
 
     /// Verifies the only PLAIN message: `[authorization id] NUL user NUL password`.
+    ///
+    /// In a `Refusal`, the `told` text is sent to the client. A `hidden` one goes only to the log.
     pub(super) fn check(&self, message: &[u8]) -> Result<Identity, Refusal> {
         let text = String::from_utf8_lossy(message);
         // For the error text, a message with more than four NUL-separated fields counts as having four.
@@ -65,7 +67,8 @@ impl Accounts {
             return Err(Refusal::told("Authentication failed: password not specified"));
         }
 
-        // An unknown user is compared with a dummy, so that the time does not tell that it is unknown.
+        // `digests` has an HMAC of each user's password. The password of an unknown user is compared
+        // with a dummy, so that the response time does not reveal that the user is unknown.
         let stored = self.digests.get(user);
         let digest = stored.map_or(&[0; 32][..], AsRef::as_ref);
         let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();

@@ -140,6 +140,7 @@ impl Loaded {
         checks_names: bool,
         is_for_https: bool,
     ) -> Result<Self, String> {
+        // `files` notes each file that is read, so that a later change can be noticed.
         let mut files = Files::default();
         let identities = Identities::new(store::key_entries(settings, &mut files)?)
             .map_err(|error| format!("the key store: {error}"))?;
@@ -151,7 +152,8 @@ impl Loaded {
             && settings.filled("ssl.crl.location").is_none();
         let trust = Arc::new(trust_in(configured_authorities, settings, &mut files, clock)?);
 
-        // HTTPS with default settings is verified by the rules of browsers, and all else by Java's.
+        // HTTPS with default settings is verified by the rules of browsers (webpki). All else is verified
+        // by `ServerCheck`, which follows Java's rules, as Kafka's clients do.
         let browser = if is_for_https && has_default_trust {
             browser_verifier(trust.certificates())
         } else {
@@ -160,6 +162,7 @@ impl Loaded {
         let verifier =
             browser.unwrap_or_else(|| Arc::new(ServerCheck { trust: trust.clone(), checks_names }));
 
+        // `dangerous` is only how rustls admits a verifier other than its own.
         let builder = suites::builder(ClientConfig::builder_with_details, settings, clock)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);

@@ -87,7 +87,8 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     ) -> Result<(), InvalidSignature> {
         let Self(curve, hash, _) = self;
 
-        // The signature is a sequence of two numbers, which the ECDSA crates take at full length.
+        // The signature is a sequence of the two numbers r and s. The ECDSA crates want them side by
+        // side, each padded with zeros to the size of the curve.
         let numbers = Reader::new(signature)
             .read(der::SEQUENCE)
             .and_then(|sequence| sequence.parts())
@@ -136,11 +137,14 @@ impl P521Key {
         parts.read(der::INTEGER)?;
         let mut private = parts.read(der::OCTET_STRING);
 
-        // PKCS #8 names the curve and then wraps a SEC1 key. A bare SEC1 key names its curve after the private key.
+        // The key is only accepted if it names the curve P-521.
         let is_p521 = match parts.next()? {
+            // SEC1: the curve's OID follows the private number. The constant ends with that OID.
             curve if private.is_some() => {
                 !curve.content.is_empty() && alg_id::ECDSA_P521.ends_with(curve.content)
             }
+            // PKCS #8: the algorithm with the curve comes first. It is followed by a wrapped SEC1 key,
+            // whose second element is the private number.
             algorithm => {
                 let sec1 = Reader::new(parts.read(der::OCTET_STRING)?.content);
                 private = sec1.flat_map(|key| key.inside()).nth(1);

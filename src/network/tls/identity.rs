@@ -192,6 +192,7 @@ fn own_certificate(
         for (index, bytes) in certificates.iter().enumerate() {
             let certificate = read(bytes)?;
             let is_match = key
+                // A kind of key that cannot tell its public half is taken to match.
                 .public_key()
                 .is_none_or(|public| public.as_ref() == certificate.public_key.whole);
             if is_match {
@@ -212,8 +213,10 @@ fn own_certificate(
     Err(unusable(key, certificates.first().and_then(|bytes| Certificate::read(bytes))))
 }
 
-/// Rebuilds a PKCS #8 key for an elliptic curve, with the public key of `certificate` added. Returns
-/// `None` if they are for different curves.
+/// Rebuilds a PKCS #8 key for an elliptic curve, with the public key of `certificate` added. Java
+/// writes such keys without their public half, and *ring* cannot load them then.
+///
+/// Returns `None` if key and certificate are for different curves.
 fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<Vec<u8>> {
     // Take the PKCS #8 key apart, and the SEC1 key that it wraps.
     let mut parts = Reader::new(key.secret_der()).read(der::SEQUENCE)?.inside();
@@ -231,7 +234,8 @@ fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Op
         return None;
     }
 
-    // A point is a byte and two coordinates, each as long as the private number.
+    // Put the key together again. The private number is padded to the size of the curve, which is that
+    // of one coordinate: the public key is one byte and two coordinates.
     let length = public.bits()?.len() / 2;
     let number = der::element(der::OCTET_STRING, &[&padded(number, length)?]);
     let public = der::element(der::field(1), &[public.whole]);

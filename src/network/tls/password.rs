@@ -68,7 +68,8 @@ pub(super) fn decrypt(
     }
 
     let Some([scheme]) = id.strip_prefix(PKCS12) else { return Err(unsupported(id)) };
-    // An empty password has two encodings, so each is tried.
+    // PKCS #12 takes a password as UTF-16 with a final zero. Java leaves the zero out for an empty
+    // password, so that has two forms, and each is tried.
     let mut result = Err(unsupported(id));
     for password in utf16_forms(password) {
         let derive = |purpose, length| {
@@ -225,6 +226,8 @@ pub(super) fn derive(
         [repeat_to_whole_blocks(salt, block), repeat_to_whole_blocks(password, block)].concat();
     let mut out = Vec::with_capacity(length);
 
+    // Each round yields one hash of output: that of a block of `purpose` bytes and the input, hashed
+    // `iterations` times in all.
     loop {
         let mut context = digest::Context::new(hash);
         context.update(&vec![purpose; block]);
@@ -239,6 +242,8 @@ pub(super) fn derive(
             return out;
         }
 
+        // More output is needed. The RFC varies the input for the next round by adding this round's
+        // hash, and 1, to each of its blocks.
         for chunk in input.chunks_mut(block) {
             add_hash_plus_one(chunk, round.as_ref());
         }

@@ -43,6 +43,7 @@ impl Revocations {
         for path in settings.list(KEY) {
             let explain = |error: String| format!("{KEY}={path}: {error}");
             let bytes = files.read(KEY, path)?;
+            // DER begins with the tag of a sequence. Anything else is taken for PEM.
             let encoded_lists = if bytes.first() == Some(&der::SEQUENCE) {
                 vec![bytes]
             } else {
@@ -57,7 +58,7 @@ impl Revocations {
 
             for bytes in encoded_lists {
                 let list = List::read(path, bytes).map_err(explain)?;
-                // An outdated list is still used.
+                // `next` is when the authority has promised the next list. An outdated list is still used.
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
                         "{KEY}={path}: the revocation list has been outdated since {}, but \
@@ -174,6 +175,7 @@ impl<'a> Parsed<'a> {
             .map(|entry| Some(significant(entry.inside().read(der::INTEGER)?.content).to_vec()))
             .collect::<Option<_>>()?;
 
+        // A delta list or an indirect list does not stand on its own, and the caller refuses it.
         let extensions =
             parts.read(der::field(0)).and_then(|field| field.inside().read(der::SEQUENCE));
         let is_partial = extensions.into_iter().flat_map(|list| list.inside()).any(makes_partial);

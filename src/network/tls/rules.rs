@@ -36,7 +36,8 @@ impl Rules {
                 Some((expression, replacement, rule))
             });
 
-            // Looks for the comma that ends a rule only after the rule's two slashes.
+            // Pattern and replacement may contain commas, so look for the comma that ends the rule
+            // only after them.
             let parsed_bytes = parsed.map_or(0, |(_, _, behind)| rest.len() - behind.len());
             let end =
                 rest[parsed_bytes..].find(',').map_or(rest.len(), |comma| parsed_bytes + comma);
@@ -45,6 +46,7 @@ impl Rules {
 
             match parsed {
                 Some((expression, replacement, _)) => {
+                    // The last argument is what follows the second slash: `L`, `U` or nothing.
                     rules.push(Self::replacing_rule(
                         rule,
                         expression,
@@ -55,6 +57,7 @@ impl Rules {
                 None if rule == "DEFAULT" => rules.push(Rule::Default),
                 None if rule.is_empty() => {}
                 None => {
+                    // Kafka's error quotes the rule, and the part of it that could not be parsed.
                     return Err(invalid_rule(rule, rule.strip_prefix("DEFAULT").unwrap_or(rule)));
                 }
             }
@@ -87,7 +90,8 @@ impl Rules {
         Ok(Rule::Replace { pattern, expression, replacement, letters })
     }
 
-    /// The user that a certificate's name stands for.
+    /// Returns the user's name for the distinguished name of a certificate, by the first rule that
+    /// applies. The rule `DEFAULT` always applies, and keeps the name as it is.
     pub(super) fn apply(&self, name: &str) -> Result<String, String> {
         for rule in &self.0 {
             let Rule::Replace { pattern, replacement, letters, .. } = rule else {

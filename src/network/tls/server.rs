@@ -277,8 +277,9 @@ impl Loaded {
         };
 
         let mut config = builder.with_cert_resolver(identities.clone());
-        // TLS sessions are kept in session tickets; this node keeps only their key. Each load creates a new key, so no
-        // client can resume with a certificate that is not trusted any more.
+        // A client resumes a TLS session with a ticket that this node has encrypted, so the node keeps
+        // no sessions, only the tickets' key. Resuming skips the check of the client's certificate. So
+        // each load creates a new key, lest a client resume with a certificate that is no longer trusted.
         config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -43,6 +43,7 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
 
     // The key and its certificates may be in the settings themselves, as PEM.
     match (settings.filled("ssl.keystore.key"), settings.filled("ssl.keystore.certificate.chain")) {
+        // Neither is set. The arms from `_ if !is_pem` on apply if both are.
         (None, None) => {}
         (Some(_), None) => {
             return Err(

@@ -39,9 +39,12 @@ pub(super) fn builder<S: ConfigSide>(
         })
 }
 
-/// The versions of `ssl.enabled.protocols`. If that is empty, those up to `ssl.protocol`, as in Java.
+/// Returns the TLS versions of `ssl.enabled.protocols`. If that is empty, returns those up to
+/// `ssl.protocol`, as in Java. Versions before 1.2 are left out with a warning, and are an error if
+/// no other remains.
 fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let highest = settings.filled("ssl.protocol").unwrap_or("TLSv1.3");
+    // Besides a version, Java accepts these general names, which set no upper limit.
     if !["TLS", "SSL", "Default"].contains(&highest)
         && !VERSIONS.iter().any(|(name, _)| *name == highest)
     {
@@ -80,7 +83,9 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     Ok(versions)
 }
 
-/// The cryptography of *ring*, with the suites of `ssl.cipher.suites`, or all that are safe.
+/// Returns the cryptography of *ring* with the cipher suites of `ssl.cipher.suites`, in that order, or
+/// with all safe ones if that is empty. Unsupported names are left out with a warning, and are an
+/// error if no other remains.
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = signature::provider();
     let configured = settings.list("ssl.cipher.suites");

@@ -78,7 +78,8 @@ impl Trust {
             Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged")
         })?;
 
-        // A certificate that is itself in the trust store can only be revoked.
+        // A certificate that is itself in the trust store is accepted, unless it is revoked. Consult the
+        // revocation lists of each trusted authority that has the name of its issuer.
         if self.certificates.contains(leaf) {
             let issuer = Name::normalize(&certificate.issuer);
             return self
@@ -87,6 +88,7 @@ impl Trust {
         }
 
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        // Check the dates, extensions and purposes of the peer's own certificate.
         path::check_own(peer, &certificate, now)?;
 
         // Search from each trusted authority that is the issuer of a certificate that the peer has sent.
@@ -96,6 +98,8 @@ impl Trust {
             .chain(others)
             .map(|sent| (Name::normalize(&sent.issuer), sent))
             .collect();
+        // The search counts the `signatures` that it verifies, to bound the work that a peer can cause,
+        // and keeps the reason for a `refusal` for the error below.
         let mut search =
             Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
         let mut issuers = self
@@ -172,7 +176,8 @@ impl<'a> Search<'a> {
                 earlier.subject.whole == next.subject.whole
                     && earlier.public_key.whole == next.public_key.whole
             };
-            // A certificate that is not an authority may be anybody's, so its key must verify nothing.
+            // Skip an intermediate certificate that would make a cycle, or that is not an authority. The
+            // latter may belong to anybody, so its key must not be trusted to have signed another one.
             let is_useless =
                 !is_leaf && (!next.is_authority() || prefix.iter().any(is_same_as_next));
             if *issuer != subject || is_useless || !self.has_signed(last, next) {

@@ -143,8 +143,10 @@ impl Session {
         matches!(self.settings.login, Login::AppRole(_)) && self.dependency.is_refusing()
     }
 
-    /// Sends a GET, or a POST if there is a body, with the current token. After a 403 it logs in again
-    /// and repeats the request, because the token may have expired.
+    /// Sends a GET, or a POST if there is a body, with the current token.
+    ///
+    /// Vault answers 403 both if the token has expired and if a policy denies the request. Only the
+    /// latter is a decision. So after a 403 this gets a new token and repeats the request.
     ///
     /// An error is that of the connection or of the login. Any status of the request is an answer.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
@@ -160,13 +162,15 @@ impl Session {
 
         // There is no token yet, or Vault has denied the request with it.
         let token = match (self.log_in().await, denial) {
-            // If the old token is still valid, its 403 was a policy's decision. That must stand, or a
-            // policy could not take a key away from a node that cannot log in again.
+            // The login has failed, but the old token is still valid, so its 403 came from a policy.
+            // Return that denial: otherwise a policy could not take away the access of a node that
+            // cannot log in again.
             (Err(_), Some((old, denial))) if self.look_up(old).await?.status == 200 => {
                 return Ok(denial);
             }
             (token, _) => token?,
         };
+        // With `Login::Token` the node does not log in, but is given a token, which is not its to revoke.
         if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
             // Revoke the replaced token, as far as possible. If a policy has caused the 403, that
             // token is still valid, and each attempt would leave another one behind.
@@ -175,7 +179,8 @@ impl Session {
 
         let answer = self.send(path, Some(&token), body).await?;
         if answer.status == 403 && self.settings.login == Login::Token {
-            // A 403 for a token that the node was given is no decision if the token has only run out.
+            // A given token may be invalid even after it was read again. `check_token` fails if the token
+            // has only run out or may soon be replaced, so that this 403 does not count as a decision.
             self.check_token(&token).await?;
         }
         Ok(answer)
@@ -217,10 +222,13 @@ impl Session {
     pub(super) async fn renew(&self) {
         let Some(token) = self.state.lock().token.clone() else { return };
         if self.state.lock().renew_at.is_some_and(|time| time <= Instant::now()) {
+            // If Vault gives no answer, try again after a short pause.
             let next = self.extend(&token).await.unwrap_or(Some(Instant::now() + RENEWAL_PAUSE));
             self.state.lock().renew_at = next;
         }
 
+        // The token is "near its end" in the last third of its life. Attempts to replace it are at
+        // least `RENEWAL_PAUSE` apart.
         let is_login_due = {
             let state = self.state.lock();
             (state.time_left_if_near_end().is_some() || self.dependency.is_refusing())
@@ -229,7 +237,8 @@ impl Session {
         if is_login_due {
             self.state.lock().tried_at = Some(Instant::now());
             if !self.dependency.is_refusing() {
-                // Another program may renew the token, so its end is looked up again.
+                // Another program may have renewed the token meanwhile. Schedule a renewal if none is
+                // planned, because that also learns the token's remaining time.
                 self.state.lock().renew_at.get_or_insert_with(Instant::now);
             }
             // A failure is reported through `dependency`.
@@ -309,6 +318,8 @@ impl Session {
         let _turn = self.logging_in.lock().await;
         let secret = self.secret().await?;
 
+        // `pause` is how long the credential is held back if Vault refuses it. Failed logins lock an
+        // AppRole, so its pause is long.
         let (body, pause) = match &self.settings.login {
             Login::Token => {
                 // Its lease is unknown, so it is due for renewal at once.
@@ -321,8 +332,10 @@ impl Session {
 
         let path = format!("auth/{}/login", self.settings.login_path);
         let credential = Fingerprint::new(&[&self.settings.address, &path, &body.to_string()]);
+        // Fails while this credential is held back after a refusal.
         self.dependency.admit(credential).map_err(Failure::Refused)?;
-        // Failed logins lock an AppRole, so the nodes take turns and share their refusals.
+        // So that they do not lock an AppRole together, the nodes log in one at a time and share their
+        // refusals. Setting `is_refused` below makes a refusal known to the other nodes.
         let mut attempt = match &self.settings.login {
             Login::AppRole(role) => Some(self.attempt(role, &secret).await?),
             _ => None,
@@ -335,7 +348,8 @@ impl Session {
         }
         let token = answer.text("/auth/client_token").inspect_err(|failure| {
             if let Failure::Refused(why) = failure {
-                // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Both may pass.
+                // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Neither
+                // shows that the credential is wrong, so the short pause applies.
                 let pause = if answer.status == 403 { PAUSE } else { pause };
                 self.dependency.refused(credential, pause, why);
             }
@@ -396,8 +410,8 @@ impl Session {
         Ok(self.state.lock().endpoint.insert(Arc::new(made.for_logins())).clone())
     }
 
-    /// Sends one request with `token`, and tells the dependency what the outcome says about Vault. An
-    /// error means that there is no answer.
+    /// Sends one request with `token`, and records in `dependency` what the outcome says about Vault's
+    /// health. An error means that there is no answer.
     async fn send(
         &self,
         path: &str,
@@ -423,11 +437,13 @@ impl Session {
         };
 
         let response = endpoint.call(&message, TIMEOUTS).await;
+        // `dead_since` is the time since which Vault has rejected the node's given token. Any outcome
+        // but a 403 interrupts that period, so that an outage does not count towards it.
         if !response.as_ref().is_ok_and(|response| response.status == 403) {
             self.state.lock().dead_since = None;
         }
         let response = response.map_err(|why| {
-            // The endpoint is built anew for the next request.
+            // The next request builds the endpoint anew, which reads the CA file again.
             self.state.lock().endpoint = None;
             let why = format!("Vault at {} cannot be reached: {why}", self.url.host());
             self.dependency.unavailable(&why);
@@ -438,11 +454,15 @@ impl Session {
         // Errors may quote the request, so collect its secrets to blank them out.
         let sent = ["secret_id", "jwt", "plaintext"].map(|name| body?.get(name)?.as_str());
         let secrets: Vec<_> = sent.into_iter().flatten().chain(token).collect();
+        // `failure` is computed for every status. It counts only if the caller needed a success.
         let failure = failure(path, response.status, &json, &secrets);
 
         match (response.status, &failure) {
+            // With a given token there is no login, so any success shows that the token is accepted.
             (200, _) if self.settings.login == Login::Token => self.dependency.accepted(),
+            // Vault works, whatever it has decided about this request.
             (200..300 | 404, _) | (_, Failure::Refused(_)) => self.dependency.answered(),
+            // A 500 concerns only this request. Anything else means that Vault is unavailable.
             (500, Failure::Unknown(why)) => self.dependency.failed(why),
             (_, Failure::Unknown(why)) => self.dependency.unavailable(why),
         }
@@ -450,10 +470,13 @@ impl Session {
     }
 }
 
-/// Returns the failure that a response stands for, should the caller find it unsuccessful. An error
-/// text may quote the request, so `secrets` are taken out of it.
+/// Returns the failure that a response stands for if the caller needed a success: `Refused` for
+/// Vault's own 400 or 403, and `Unknown` for all else.
+///
+/// Vault's error text is shortened to one line. It may quote the request, so `secrets` are taken out.
 fn failure(path: &str, status: u16, json: &Value, secrets: &[&str]) -> Failure {
-    // A proxy in front of Vault has errors of its own, which decide nothing.
+    // Vault's own errors have the field `errors`. A response without it may come from a proxy in front
+    // of Vault, and so says nothing about Vault's decision.
     let Some(errors) = json.get("errors").and_then(Value::as_array) else {
         let hint = match status {
             300..400 => ": redirections are not followed, so name the active server",

@@ -108,6 +108,9 @@ impl CachedToken {
 impl Tokens {
     /// Chooses the source of tokens by the settings, and reads the SASL extensions from the options
     /// of the login module.
+    ///
+    /// Kafka's handler class, if one is named, selects its equivalent here. Without a class, tokens
+    /// come from the token URL if that is set, and are otherwise made here without a signature.
     pub(in crate::sasl) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let clock = Clock::default();
         let class = settings(Mechanism::OAuthBearer, "sasl.login.callback.handler.class");
@@ -164,6 +167,7 @@ impl Source {
     /// Loads a source that reads its token from a file or asks a token endpoint for it.
     /// `sasl.oauthbearer.jwt.retriever.class` selects how. By default the kind of URL decides.
     fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
+        // Refuse a custom Java validator class, whose checks would otherwise be silently skipped.
         super::check_validator(settings)?;
         let class = setting(settings, RETRIEVER);
         let class = class.as_deref().map(|class| class.strip_prefix(PACKAGE).unwrap_or(class));
@@ -207,7 +211,8 @@ impl Form {
         let id = value(CLIENT_ID, "clientId");
         let mut scope = value(SCOPE, "scope");
 
-        // Each request has its own assertion, which goes between `form_start` and `form_end`.
+        // With assertions, each request needs a current one. So only the fixed text of the form is
+        // prepared here, and the assertion is later put between `form_start` and `form_end`.
         if [assertion::FILE, assertion::ISSUER].iter().any(|key| setting(settings, key).is_some()) {
             return Ok(Self {
                 authorization: None,
@@ -224,6 +229,8 @@ impl Form {
             });
         }
 
+        // Without assertions, the id and the secret go into a header for basic authentication. As in
+        // Kafka, they and the scope are URL-encoded only if the setting below asks for it.
         let required = |key: &str, value: Option<String>| {
             value.ok_or_else(|| format!("The OAuth configuration option {key} value is required"))
         };
@@ -385,6 +392,7 @@ impl Credentials {
         headers.extend(self.form.authorization.as_deref().map(|proof| ("Authorization", proof)));
 
         let body = self.form.body(now_ms).map_err(RequestError::Final)?;
+        // `admit` fails while these credentials are held back after a refusal. It knows them by a hash.
         let credential = self.form.fingerprint(&self.endpoint.url, &body);
         self.dependency.admit(credential).map_err(RequestError::Final)?;
 
@@ -393,6 +401,7 @@ impl Credentials {
             self.endpoint.send(&request, self.timeouts).await.map_err(RequestError::Retriable)?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if ![200, 201].contains(&response.status) {
+            // Records a refusal or an outage of the endpoint, and decides whether a retry may help.
             return Err(self.note_error(response.status, &answer, credential));
         }
         self.dependency.accepted();

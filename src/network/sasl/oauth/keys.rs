@@ -55,8 +55,11 @@ impl Keys {
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
     }
 
-    /// Checks that one of the keys has signed the token. If the token names its key, by id or else by
-    /// thumbprint, only matching keys are tried.
+    /// Checks that one of the keys has signed the token. If the token names its key, by id (`kid`) or
+    /// else by certificate thumbprint (`x5t`), only matching keys are tried.
+    ///
+    /// The error is `UnknownKey` if newer keys of the issuer might make the token valid, and `Wrong`
+    /// if they cannot.
     pub(super) fn check(&self, jwt: &Jwt<'_>) -> Result<(), NoProof> {
         let wrong = |why: String| Err(NoProof::Wrong(why));
         if jwt.is_critical() {
@@ -79,6 +82,7 @@ impl Keys {
                 .is_some_and(|(named, actual)| named != actual);
             has_id && !has_other_thumbprint && algorithm.fits(&key.public)
         };
+        // The limit bounds the work that one token of an unauthenticated client can cause.
         let mut keys = self.0.iter().filter(fits).take(TRIES_MAX).peekable();
         if keys.peek().is_none() {
             return Err(NoProof::UnknownKey);

@@ -46,17 +46,21 @@ enum Source {
 impl Validator {
     /// Reads the settings of a listener. A file of keys is read at once, but nothing is fetched yet.
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
+        // Refuse a custom Java validator class, whose checks would otherwise be silently skipped.
         super::check_validator(settings)?;
         let keys = match Address::load(settings, KEYS_URL)? {
             Address::File(path) => Source::File(Watched::open(&path, Keys::parse)?),
             Address::Http(url) => {
                 let refresh_ms =
                     number(settings, "sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?;
+                // The module's options hold the TLS settings. `for_logins` ignores `HTTP_PROXY`, since
+                // a proxy could replace keys that come over plain HTTP.
                 let endpoint = Endpoint::new(url, &module.options)?.for_logins();
                 Source::Http(Fetched::shared(endpoint, Duration::from_millis(refresh_ms)))
             }
         };
 
+        // Warn if no audience or no issuer is expected. Kafka refuses to start in that case.
         warn_of_unverified(settings);
         let audiences = setting(settings, "sasl.oauthbearer.expected.audience").unwrap_or_default();
         let audiences = list_items(&audiences);
@@ -79,7 +83,8 @@ impl Validator {
         Self { rules: Some(rules), ..self }
     }
 
-    /// Validates a token, and returns its principal name and expiration time.
+    /// Validates a token's signature and then its claims: times, audience, issuer, scope and subject.
+    /// Returns its principal name and expiration time.
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         let keys = match &self.keys {
@@ -88,10 +93,12 @@ impl Validator {
         };
         keys.check(&jwt).map_err(|error| match error {
             NoProof::Wrong(why) => BadToken::from(why),
+            // If the issuer may have newer keys, this asks for a fetch and makes the error temporary.
             NoProof::UnknownKey => self.refuse_unknown_key(&jwt),
         })?;
 
-        // With the options of Strimzi's plug-in, its rules for the claims replace Kafka's.
+        // With the options of Strimzi's plug-in, its rules for the claims replace Kafka's. They also
+        // stop trusting keys that the issuer has not sent again within `key_life`.
         if let Some(rules) = &self.rules {
             if matches!(&self.keys, Source::Http(fetched) if fetched.is_older_than(rules.key_life))
             {

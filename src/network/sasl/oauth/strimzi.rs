@@ -208,18 +208,20 @@ pub(super) fn load(module: &Module) -> Result<signed::Validator, String> {
         .ok_or("OAUTHBEARER needs oauth.jwks.endpoint.uri to check tokens")?;
     let refresh = options.seconds("jwks.refresh.seconds", 300)?;
     let rules = Rules::load(&options)?;
+    // Keys are trusted for `key_life` after a fetch. They must not expire before the next one.
     if rules.key_life <= refresh {
         return Err(
             "oauth.jwks.expiry.seconds must be more than oauth.jwks.refresh.seconds".to_owned()
         );
     }
 
-    // Translate the options to Kafka's settings for the keys.
+    // Translate the options to Kafka's settings, so that the usual validator fetches the keys and
+    // checks signatures. Only its rules for the claims are replaced, in the last line.
     let settings = BTreeMap::from([
         (KEYS_URL, url.clone()),
         (ALLOWED_URLS, url),
         ("sasl.oauthbearer.jwks.endpoint.refresh.ms", refresh.as_millis().to_string()),
-        // The plug-in's rules check both.
+        // The plug-in's rules check audience and issuer, so the validator need not warn about them.
         ("sasl.oauthbearer.allow.unverified.audience", "true".to_owned()),
         ("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned()),
     ]);

@@ -35,6 +35,7 @@ impl Validator {
             .split_ascii_whitespace()
             .map(str::to_owned)
             .collect();
+        // RFC 6749 allows all printable ASCII characters in a scope, except space, `"` and `\`.
         let is_scope = |c: char| matches!(c, '!' | '#'..='[' | ']'..='~');
         if let Some(wrong) = required_scope.iter().find(|scope| !scope.chars().all(is_scope)) {
             return Err(format!("Invalid scope value: {wrong}"));
@@ -90,6 +91,7 @@ impl Validator {
         {
             return Err(BadToken {
                 is_temporary: false,
+                // With this field the client is told `insufficient_scope`, and the scopes that it needs.
                 scope: Some(format!("[{}]", self.required_scope.join(", "))),
                 cause: format!("the token lacks the scope {missing}"),
             });
@@ -109,7 +111,10 @@ fn scopes(claim: Option<&Value>) -> Vec<&str> {
     }
 }
 
-/// Builds a client's unsigned token. An earlier call, with any time, must have validated the options.
+/// Builds a client's unsigned token from the options `unsecuredLogin…` of its login module.
+///
+/// Whether this fails depends only on the options, and not on `now_ms`. So the client calls it once
+/// when it loads its settings, to find mistakes early.
 pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String> {
     let option = |name: &str| option(options, &format!("unsecuredLogin{name}"));
     if options.is_empty() {
@@ -158,6 +163,7 @@ pub(super) fn token(options: &Options, now_ms: Millis) -> Result<String, String>
         return Err(format!("No principal name in JWT claim: {principal}"));
     }
     let claims = Value::Object(claims).to_string();
+    // A JWT is header, claims and signature, separated by dots. The signature is empty here.
     Ok(format!("{}.{}.", BASE64.encode("{\"alg\":\"none\"}"), BASE64.encode(claims)))
 }
 

@@ -116,6 +116,8 @@ impl Exchange {
             return Err("The server's nonce does not continue the client's".to_owned());
         }
 
+        // The server chooses how often the password is hashed. Too few iterations would make the
+        // password easy to guess from the proof, and too many would keep this client busy.
         let iterations_min = self.mechanism.min_iterations();
         let iterations = field(challenge, "i=").and_then(|text| text.parse::<i32>().ok());
         if !iterations

@@ -82,15 +82,19 @@ impl Keys {
         Some(credential)
     }
 
-    /// Makes a fake credential for `name`, which no password matches. It is derived from the name and
-    /// from `model`, an existing credential, so that it is the same on all brokers and looks real.
+    /// Makes a fake credential for `name`, which no password matches. An unknown user is sent its salt
+    /// and iterations, and must not be able to tell them from real ones.
+    ///
+    /// So the credential is derived from the name and from `model`, any real user's credential. That
+    /// makes it look real, and the same at every attempt and on all brokers.
     fn fake_credential(
         &self,
         mechanism: Mechanism,
         name: &str,
         model: Option<ScramCredential>,
     ) -> ScramCredential {
-        // Without any real credential, imitate the salts of Kafka's tools: 25 letters and digits.
+        // Without any real credential, imitate the salts of Kafka's tools: 25 letters and digits. A
+        // random key of this listener stands in for the secret from which the salt is derived.
         let model = model.unwrap_or_else(|| ScramCredential {
             salt: vec![b'a'; 25].into(),
             server_key: self.unknown.to_vec().into(),
@@ -99,7 +103,8 @@ impl Keys {
         });
 
         let is_text = model.salt.iter().all(u8::is_ascii_alphanumeric);
-        // Derive a separate key: signatures by the server key are what authenticates the server to clients.
+        // The salt is a keyed hash of the name, and is sent to anybody. It is not made with the server
+        // key itself, because signatures by that key are what authenticates the server to clients.
         let key = mechanism.hmac(&model.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
 
@@ -139,7 +144,8 @@ impl Keys {
             };
         }
 
-        // With a delegation token, the user name is the token's id.
+        // With a delegation token, the user name is the token's id. A real token gets the salt and the
+        // iterations of `fake`, so that the answer does not reveal which tokens exist.
         let token = users.token(user).filter(|token| now_ms < token.expires_at_ms);
         let credential =
             token.and_then(|token| Some((self.token_credential(mechanism, user, &fake)?, token)));
@@ -176,8 +182,9 @@ impl Keys {
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
 
-        // Both signatures cover all three messages. Hash the first two now, so that their texts need not
-        // be kept.
+        // The client's signature (by the stored key) and the server's (by the server key) both cover
+        // all three messages. Hash the first two now, so that their texts need not be kept. `bare` is
+        // the client's message without its GS2 header.
         let signatures = [&credential.stored_key, &credential.server_key].map(|key| {
             let mut signature =
                 hmac::Context::with_key(&hmac::Key::new(mechanism.algorithm(), key));
@@ -188,6 +195,7 @@ impl Keys {
         });
 
         let stored_key = credential.stored_key.to_vec();
+        // The client's last message must repeat the nonce. Its hash is enough to check that.
         let nonce = mechanism.hash(nonce.as_bytes());
         Ok((PendingLogin { nonce, signatures, stored_key, outcome }, answer.into_bytes()))
     }

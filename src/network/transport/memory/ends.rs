@@ -51,8 +51,8 @@ pub struct Writer {
 }
 
 impl Reader {
-    /// Ready when bytes or the end of the stream have arrived. Fails if this host has died since it made
-    /// the connection, or if the connection was reset.
+    /// Ready when bytes or the end of the stream have arrived. Fails if the connection was reset, or if
+    /// this end's host has died since it made the connection, even if the host has been restarted.
     pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let arrival = {
@@ -72,7 +72,8 @@ impl Reader {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
 
-                // Register even if a timer is set: the connection may end before the next piece arrives.
+                // Register the waker even if the timer below is set too: the connection may be reset
+                // before the next bytes arrive.
                 pipe.await_bytes(cx);
                 if is_cut {
                     return Poll::Pending;

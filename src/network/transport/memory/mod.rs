@@ -252,7 +252,10 @@ impl Host {
         self.establish(to)
     }
 
-    /// Establishes a simulated connection to `to`, at the moment when the connect request arrives there.
+    /// Establishes a simulated connection from this host to `to`, at the moment when the connect request
+    /// arrives there. Returns the client's end, and queues the server's end for the listener to accept.
+    ///
+    /// The connection is refused if the other host is down, nothing listens, or the backlog is full.
     fn establish(&self, to: SocketAddr) -> io::Result<Stream> {
         let mut state = self.network.0.lock();
         let Some(Presence::Up(incarnation)) = state.hosts.get(&to.ip()).copied() else {
@@ -274,6 +277,7 @@ impl Host {
         let server_host = Self { network: self.network.clone(), ip: to.ip(), incarnation };
         // The client's port is made up from the pipe's number.
         let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
+        // The server's end reads the pipe `request` and writes `response`, and the client's the reverse.
         let accepted = Stream::new(&server_host, request, response);
         if let Some(backlog) = state.listeners.get_mut(&to) {
             backlog.waiting.push_back((accepted, peer));

@@ -59,9 +59,10 @@ impl Endpoints {
             ));
         }
 
-        // Browsers are sent to some of these, so no other protocol may pass.
+        // Browsers are sent to some of the document's URLs, so only https is accepted. Plain http is
+        // allowed too if the document itself came that way.
         let allows_http = !settings.discovery.url.is_https();
-        // Returns a URL of the document, as it is written and parsed.
+        // Returns the URL in the field `name` in two forms: as it is written, and parsed.
         let address = |name: &str| {
             let text = document[name].as_str().ok_or_else(|| format!("{name} is missing"))?;
             match Url::parse(text) {
@@ -73,6 +74,7 @@ impl Endpoints {
         };
         let endpoint = |name: &str| {
             let (_, url) = address(name)?;
+            // These requests carry secrets, so `for_logins` keeps them away from `HTTP_PROXY`.
             Endpoint::new(url, &settings.tls).map(Endpoint::for_logins)
         };
 

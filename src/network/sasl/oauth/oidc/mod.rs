@@ -113,14 +113,19 @@ impl Provider {
         Ok((url, attempt.secret))
     }
 
-    /// Trades the `code` of a returning browser for tokens, and checks their ID token. `state` comes
-    /// back with the code, and `secret` is that of [`begin_login`](Self::begin_login).
+    /// Completes a login when the provider has sent the browser back: trades the authorization `code`
+    /// for tokens, and checks their ID token.
+    ///
+    /// `state` comes from the provider with the code. `secret` is what
+    /// [`begin_login`](Self::begin_login) gave the browser, and shows that this browser began the login.
     pub async fn finish_login(
         &self,
         (code, state, secret): (&str, &str, &str),
         monotonic_ms: Millis,
         now_ms: Millis,
     ) -> Result<Tokens, NoTokens> {
+        // Nothing is stored for a login that has begun. Its state, nonce and PKCE verifier are derived
+        // from `secret` again. This fails if `state` does not match, or if the login has timed out.
         let attempt = self.attempts.resume(secret, state, monotonic_ms);
         let (attempt, endpoints) = attempt.zip(self.endpoints()).ok_or(NoTokens::UnknownAttempt)?;
 
@@ -131,6 +136,7 @@ impl Provider {
         let secrets = [("code", code), ("code_verifier", attempt.verifier.as_str())];
         let answer = self.post(&endpoints, &endpoints.token, &fields, &secrets).await?;
 
+        // Fetch the provider's current keys, and check that the ID token belongs to this login.
         let keys = discovery::get(&endpoints.keys)
             .await
             .and_then(|text| Keys::parse(&text))
@@ -204,11 +210,12 @@ impl Provider {
         Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
     }
 
-    /// Posts a form with `fields` and `secrets` as this client, and records the outcome in the provider's
-    /// state of health. Credentials that the provider has refused lately are not sent again.
+    /// Posts a form to one of the provider's endpoints, authenticated as this client, and records the
+    /// outcome in the provider's state of health. The form has `fields` and `secrets`, of which the
+    /// latter are kept out of error messages.
     ///
-    /// If the provider refuses the client itself, the error is `Unavailable`, so that nobody's session
-    /// ends.
+    /// Client credentials that the provider has refused lately are not sent again. Such a refusal is
+    /// returned as `Unavailable` and not as `Refused`, so that nobody's session ends.
     async fn post(
         &self,
         endpoints: &Endpoints,
@@ -222,9 +229,9 @@ impl Provider {
             None => None,
         };
 
-        // A refusal stops only requests with the same fingerprint, which includes the first field, the
-        // kind of grant. Some providers blame a visitor's invalid code on the client, and that must
-        // not stop the refreshes of other people's tokens.
+        // After a refusal, `admit` holds back all requests with the same fingerprint. That includes
+        // the form's first field, the kind of grant, because some providers answer a visitor's invalid
+        // code by blaming the client. That must not stop the refreshes of other people's tokens.
         let route = format!(
             "{} {client_id} {} {:?}",
             endpoint.url,
@@ -246,6 +253,7 @@ impl Provider {
                 return Err(NoTokens::Unavailable(why));
             }
             Err(NoTokens::Unavailable(why)) => self.dependency.unavailable(why),
+            // The provider works, and has refused only this person's code or token.
             Err(_) => self.dependency.answered(),
         }
         outcome
