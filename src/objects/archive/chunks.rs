@@ -45,9 +45,12 @@ impl Chunks {
         Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
     }
 
-    /// The layout of a segment of `size` bytes whose chunks are compressed to `sizes`, or only
-    /// encrypted if that is `None`. `piece_bytes` is the wanted size of a download, and is rounded
-    /// to whole chunks.
+    /// Returns the layout of a segment that is compressed, encrypted or both: where each chunk lies in
+    /// the stored object.
+    ///
+    /// The segment has `size` bytes, in chunks of `chunk_bytes`. `sizes` are the stored sizes of
+    /// compressed chunks, or `None` if the chunks are only encrypted. `piece_bytes` is the wanted size of
+    /// a download, and is rounded to whole chunks.
     ///
     /// The numbers come from a manifest, so they are checked.
     pub(super) fn transformed(
@@ -56,12 +59,14 @@ impl Chunks {
         sizes: Option<&[u32]>,
         piece_bytes: u64,
     ) -> Result<Self, Error> {
-        // A chunk is never larger than the segment, whatever `chunk_bytes` says.
+        // Limit the memory that one chunk needs. A large `chunk_bytes` does no harm if the segment is
+        // small, because a chunk is never larger than its segment.
         if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes.min(size.max(1))) {
             return Err(damaged(format!("chunks of {chunk_bytes} bytes cannot be read")));
         }
 
         let stored = match sizes {
+            // Each stored chunk is longer than the plain one by its nonce and tag.
             None => Stored::Longer(SEAL_BYTES as u64),
             Some(sizes) => {
                 // Compression and encryption can make a chunk only slightly larger.
@@ -73,6 +78,7 @@ impl Chunks {
                     return Err(damaged("the sizes of its chunks do not fit the segment"));
                 }
 
+                // The position of each chunk in the object, and finally the object's end.
                 let mut positions = Vec::with_capacity(sizes.len() + 1);
                 let mut position = 0;
                 positions.push(position);
@@ -132,6 +138,8 @@ impl Chunks {
         key: Option<&DataKey>,
     ) -> Result<Bytes, Error> {
         let piece = self.piece(number);
+        // `piece` is a range of the plain segment, and `in_object` maps such a range to the stored
+        // object. `base` is the position in the object at which the bytes of `stored` begin.
         let base = self.in_object(&piece).start;
         let mut stored = Vec::from(stored);
         let mut plain = vec![0; (piece.end - piece.start) as usize];
@@ -146,7 +154,7 @@ impl Chunks {
                 None => &*chunk,
             };
 
-            // Chunks of a fixed size are not compressed. Those with listed positions are.
+            // `Longer` is the layout of chunks that are only encrypted, and `At` that of compressed ones.
             let is_unpacked = match self.stored {
                 Stored::Longer(_) if chunk.len() == target.len() => {
                     target.copy_from_slice(chunk);

@@ -35,7 +35,8 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
             .map_err(|why| format!("{prefix}{why}"))?,
     };
 
-    // An identity in Microsoft Entra ID is used only if the account has no key and no SAS token.
+    // An identity in Microsoft Entra ID is used only if the account has no key and no SAS token, in
+    // which case its access is `Bearer`. Otherwise the identity would be silently ignored.
     let identity = AzureIdentity::parse(prefix, &mut |key| keys.text(key))?;
     if identity.is_set() && account.access != Access::Bearer {
         let why =

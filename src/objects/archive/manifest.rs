@@ -42,9 +42,13 @@ pub(super) struct Written {
     pub(super) key: Option<Wrapped>,
 }
 
-/// Encodes the manifest of an uploaded segment, with its fields in the plug-in's order.
+/// Encodes the manifest of an uploaded segment, with its fields in the order of Aiven's plug-in.
+///
+/// `written` says how the segment was stored: the sizes of its chunks if they are compressed, its
+/// wrapped data key if they are encrypted, and the sizes of its indexes.
 pub(super) fn encode(upload: &SegmentUpload, written: &Written) -> Vec<u8> {
-    // Compressed chunks differ in size, and are listed. Others all have one size, but for the last.
+    // Compressed chunks differ in size, so their sizes are listed. Uncompressed chunks all have one
+    // size, except for the last. Encryption adds a nonce and a tag to each.
     let size = upload.size;
     let chunk_bytes = written.chunk_bytes;
     let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
@@ -178,7 +182,8 @@ pub(super) fn decode(
     let manifest = parse(bytes)?;
     let wrapped = read_wrapped_key(&manifest, keys)?;
     let needs_master = wrapped.as_ref().is_some_and(|(key, _)| key.master.is_some());
-    // Taken before the key is used, so that a cached manifest is dropped after any later change.
+    // A cached manifest holds the decrypted data key, so it must be dropped when the master keys
+    // change. Read their change counter before the key is unwrapped, so that no change is missed.
     let master_changes = needs_master.then(|| masters.changes());
     let key = wrapped.map(|(key, keys)| keys.unwrap_key(&key, masters)).transpose()?;
 

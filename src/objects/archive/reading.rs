@@ -59,6 +59,8 @@ impl Archive {
             // The wanted bytes, counted from the start of the piece.
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
 
+            // The reader seems to read sequentially if this piece was read ahead, or if the one before
+            // it is cached. Then it is worth downloading several pieces ahead.
             let previous = piece_key(key, chunks, number.saturating_sub(1));
             let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&previous));
             // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
@@ -178,8 +180,8 @@ impl Shared {
         })
     }
 
-    /// The download of an index: a range of the index object in Aiven's layout, an object of its
-    /// own in Kafka's.
+    /// Builds the download of one index of a segment. In Aiven's layout the index is a range of the
+    /// object with all indexes, and may be encrypted. In Kafka's it is an object of its own.
     fn download_index(
         self: &Arc<Self>,
         key: &SegmentKey,
@@ -189,6 +191,7 @@ impl Shared {
         let manifest = manifest.clone();
         let place = manifest.indexes[kind as usize].clone();
         let bytes = place.as_ref().map_or(0, |place| place.end - place.start);
+        // `stem` is the part of the key that all objects of the segment have in common.
         self.download(key, bytes, move |shared, stem| async move {
             // Only Aiven's layout has ranges in its manifest.
             let Some(place) = place else {
@@ -198,6 +201,7 @@ impl Shared {
                 };
             };
             let stored = shared.store.get_range(&(stem + INDEXES), place).await?;
+            // Decrypt on another thread.
             let opened = aside(move || match &manifest.key {
                 Some(key) => key.open(&mut Vec::from(stored)).map(Bytes::copy_from_slice),
                 None => Ok(stored),

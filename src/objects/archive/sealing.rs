@@ -117,8 +117,11 @@ impl KeyRing {
         ))
     }
 
-    /// Wraps a data key with the active key pair. With a `master` key, it is first split into two
-    /// shares that XOR to the key, and the master key wraps one of them.
+    /// Encrypts ("wraps") a segment's data key for its manifest, with the operator's active RSA key.
+    ///
+    /// If the topic has a `master` key, the data key is first split into two shares that XOR to it. The
+    /// master key wraps one share, and the RSA key the other. `aad` is the segment's additional
+    /// authenticated data for AES-GCM, in base64.
     fn wrap(
         &self,
         mut key: [u8; 32],
@@ -135,6 +138,7 @@ impl KeyRing {
             let wrapped = masters.wrap(name, &aad, &share).map_err(Error::Refused)?;
             key = xor(key, share);
             master_share = Some((name.to_owned(), STANDARD.encode(wrapped)));
+            // Append `+master` to the key's id, so that other programs do not take a share for the key.
             id += SPLIT;
         }
 

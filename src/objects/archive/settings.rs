@@ -241,6 +241,7 @@ impl Settings {
 
         let heuristic = "compression.heuristic.enabled";
         settings.compression = match (keys.flag("compression.enabled")?, keys.flag(heuristic)?) {
+            // Compress only those segments whose first batch is not compressed already.
             (Some(true), Some(true)) => Compression::Heuristic,
             (Some(true), _) => Compression::Always,
             (_, Some(true)) => return Err(keys.wrong(heuristic, "needs compression.enabled=true")),
@@ -253,6 +254,7 @@ impl Settings {
             return Err(keys.wrong("chunk.size", &why));
         }
 
+        // Which fields go into a segment's custom metadata. A field's tag is its index in `FIELDS`.
         let include = "custom.metadata.fields.include";
         for name in keys.list(include) {
             let why = format!("contains {name}, which is not one of {}", FIELDS.join(", "));
@@ -353,6 +355,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
         place,
         region: Some(keys.needed("storage.s3.region")?),
         endpoint,
+        // Virtual-hosted style has the bucket's name in the host, and path style has it in the path.
         is_virtual: Some(keys.flag("storage.s3.path.style.access.enabled")? != Some(true)),
         keys: read_source(keys)?,
         storage_class: storage_class.filter(|class| class != "STANDARD"),
@@ -360,8 +363,11 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     })
 }
 
-/// Reads where the keys for S3 come from: the settings, a file, or a provider. An address for the
-/// role of a container or an instance makes that role the only source.
+/// Reads where the access keys for S3 come from: the settings themselves, a file, or else a provider,
+/// which looks for them in one or more places. At most one of the three may be configured.
+///
+/// The settings may also give the URL at which the role of a container or an instance hands out keys.
+/// That URL is then the only source.
 fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
     let id = "storage.aws.access.key.id";
     let secret = "storage.aws.secret.access.key";
@@ -386,7 +392,8 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         }
     }
 
-    // `origins` are the places in which a provider looks for keys.
+    // `origins` are the places in which a provider looks for keys. `Source::First` uses the first of
+    // them that has any.
     let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
         (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
         (None, Some(file), None) => (Source::File(file.into()), &[][..]),
@@ -400,7 +407,7 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
     };
 
-    // An address must be the only one, and for a place in which the chosen provider looks.
+    // A URL is accepted only if there is no second one, and if the provider would look at that role.
     match addresses.pop() {
         None => Ok(source),
         Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
@@ -450,7 +457,9 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
     Ok(Some(KeyFiles { active, pairs }))
 }
 
-/// Applies the settings of the caches to `limits`.
+/// Applies the settings of the caches to `limits`, which keeps its defaults for those that are absent.
+///
+/// In these settings −1 means unlimited. The second argument of `limit` is the value used in that case.
 fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> {
     // Also accepts the setting names of the first releases of Aiven's plug-in.
     for (old, new) in [
@@ -482,7 +491,7 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
         }
     }
 
-    // The second argument of `limit` is the value that stands in for −1, which means unlimited.
+    // The settings for read-ahead, retention, indexes and manifests apply to both classes.
     let read_ahead = keys.number("fetch.chunk.cache.prefetch.max.size", 0..=INT_MAX)?;
     limits.read_ahead = read_ahead.map_or(limits.read_ahead, i64::unsigned_abs);
     let retention = keys.limit("fetch.chunk.cache.retention.ms", i64::MAX.unsigned_abs())?;

@@ -54,9 +54,9 @@ impl Archive {
     /// Uploads a segment, and returns its stored size with its custom metadata. After a failure it
     /// tries to remove what it has written.
     ///
-    /// If there is a `feed`, the batches come from that and not from the segment's file, which for
-    /// a diskless topic has only references. If `master` names a master key, an encrypted remote
-    /// segment can be read only with that key.
+    /// The batches normally come from the segment's file. That of a diskless topic has only references
+    /// to batches, so the caller passes a `feed`, which returns the bytes for a range of the segment.
+    /// If `master` names a master key, an encrypted remote segment can be read only with that key.
     pub async fn copy_fed(
         &self,
         segment: SegmentUpload,
@@ -66,6 +66,7 @@ impl Archive {
         let shared = self.0.clone();
         let task = async move {
             let layout = &shared.settings.layout;
+            // The beginning that the keys of all objects of this segment share.
             let stem = layout.stem(&segment.key)?;
             match shared.write(&segment, &stem, feed, master).await {
                 Ok(stored_bytes) => {
@@ -83,6 +84,7 @@ impl Archive {
                 }
             }
         };
+        // The upload runs as a task of the archive's worker. Dropping this future aborts it.
         self.0.worker.run(task).await
     }
 
@@ -114,7 +116,8 @@ impl Shared {
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
-        // Refuses a segment or an index that is too large to be read back.
+        // Refuse a segment or an index that is too large to be read back. Positions in a segment have 31
+        // bits. The 64 bytes leave room for the nonce and the tag that encryption adds to an index.
         let has_large_index = segment
             .indexes()
             .into_iter()
@@ -159,11 +162,12 @@ impl Shared {
         let log = segment.log.clone();
         let chunk_bytes = self.settings.chunk_bytes;
         let indexes = segment.indexes().map(Option::<&Bytes>::cloned);
+        // The manifest lists the size of every compressed chunk. With too many, store them uncompressed.
         let may_compress = segment.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
 
-        // Making the key and encrypting the indexes take CPU time, and the choice of compression
-        // may read the disk. `wrapped` is the segment's key in the encrypted form that its manifest
-        // stores.
+        // Prepare on a blocking thread: making the key and encrypting the indexes take CPU time, and the
+        // choice of compression may read the disk. `wrapped` is the segment's new data key in the
+        // encrypted form that its manifest stores. `Packing` says how the chunks are transformed.
         let prepared = aside(move || {
             let (key, wrapped) = shared
                 .keys
@@ -196,7 +200,10 @@ impl Shared {
         Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
 
-    /// Uploads the log. Returns the size of the object, and those of its chunks if they are compressed.
+    /// Uploads the segment's records, compressed and encrypted as `packing` says. They come from `feed`
+    /// if there is one, and else from the segment's file.
+    ///
+    /// Returns the size of the object, and those of its chunks if they are compressed.
     async fn write_log(
         &self,
         segment: &SegmentUpload,
@@ -207,7 +214,7 @@ impl Shared {
         let chunk_bytes = self.settings.chunk_bytes;
         let mut step = self.settings.piece_bytes;
         if packing.compresses || packing.key.is_some() {
-            // Each step must be whole chunks.
+            // Chunks are compressed and encrypted one by one, so each step must consist of whole chunks.
             step = chunk_bytes * (step / chunk_bytes).max(1);
         }
 
@@ -227,11 +234,13 @@ impl Shared {
                 None => aside(move || packing.read(&*log, range, chunk_bytes)).await?,
             };
             sizes.extend(chunk_sizes);
+            // Wait until the limit on the upload rate allows these bytes.
             self.pace(bytes.len()).await;
             upload.write(&bytes).await?;
         }
 
         let size = upload.finish().await?;
+        // The local segment will be deleted, so check that the store really shows the object.
         let stored_bytes = self.confirm(&key, size).await?;
         Ok((stored_bytes, sizes))
     }

@@ -70,6 +70,7 @@ impl Retrying {
         attempt: &(dyn Fn() -> Attempt<'a, T> + Sync),
     ) -> Result<T, Error> {
         let retry_policy = &self.retry_policy;
+        // The extra time is what the bytes need at the slowest tolerated rate.
         let transfer_time =
             Duration::from_secs(if retry_policy.grows_with_size { bytes / RATE_MIN } else { 0 });
         let deadline = Instant::now() + retry_policy.total + transfer_time;
@@ -103,7 +104,7 @@ impl Retrying {
                 return Err(error);
             }
 
-            // Tell the user once why the request takes so long.
+            // Once, report why the request takes so long, if the policy has a callback for that.
             if let Some(tell) = retry_policy.tell
                 && tries == TRY_TO_TELL
             {

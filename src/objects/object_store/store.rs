@@ -212,8 +212,10 @@ impl Store {
         Ok(false)
     }
 
-    /// Lists all pages for the prefix `asked`, and makes the returned keys begin with `prefix`. The
-    /// two differ for a store that drops the slashes in front of keys.
+    /// Lists the objects and folders below `prefix`, page by page.
+    ///
+    /// The store is sent the prefix `asked`. That is `prefix`, or `prefix` without its leading slashes for
+    /// a store that drops them from all keys. The returned keys begin with `prefix` in either case.
     async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
         let mut listing = Page::default();
         for _ in 0..PAGES_MAX {
@@ -249,8 +251,9 @@ impl Store {
     /// Deletes objects, and returns those that are left, each with its error. A missing object
     /// counts as deleted.
     ///
-    /// The keys go in batches. Those that a busy store has failed to delete are tried again in
-    /// later rounds.
+    /// The keys go in batches, and `repeat` retries each request while the store is unavailable. A
+    /// successful request may still report single keys as failed because the store was busy. Those are
+    /// tried again in later rounds.
     pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {

@@ -259,8 +259,10 @@ impl Cache {
     }
 
     /// Begins to read `range` of an entry, or all of it: finds the entry in memory, on the disk or
-    /// among the running downloads. If it is nowhere, starts the download that `source` makes.
-    /// Never waits; the result says where the entry will come from.
+    /// among the running downloads. If it is in none of them, starts the download that `source` makes.
+    ///
+    /// Never waits: the result only says where the entry will come from. That is `Nowhere` if too many
+    /// downloads are pending already, and completing the read then fails.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: Key,
@@ -272,7 +274,8 @@ impl Cache {
         let state = &mut *guard;
 
         let mut new_download = None;
-        // A hit in memory also marks the entry's disk cache file as recently used.
+        // Look on the disk even if memory has the entry, because `get` marks its file as recently used.
+        // Memory has one LRU cache each for pieces, indexes and manifests, which `key.lru()` selects.
         let stored = state.files.get(&key, now).cloned();
         let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
             Place::Memory(value.clone())
@@ -281,6 +284,7 @@ impl Cache {
         } else if let Some((_, outcome)) = state.downloads.get(&key) {
             Place::Download(outcome.clone())
         } else if state.download_count() < DOWNLOADS_MAX {
+            // `number` tells this download from a later one for the same key.
             let (number, sender) = state.register_download(key);
             let outcome = sender.subscribe();
             new_download = Some((number, sender));
@@ -347,6 +351,7 @@ impl Cache {
                 },
                 Place::Download(mut outcome) => {
                     let ended =
+                    // The channel holds `None` until the download ends. It closes if the task is dropped.
                         outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
                     match ended {
                         Some(result) => break result?,
@@ -387,11 +392,13 @@ impl Cache {
         }
 
         // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
+        // The disk does not count while it is suspended after a failure (`resting_until`).
         let usable_disk_bytes =
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
         let room = self.limits.memory.max(usable_disk_bytes) / 3;
         let bytes = ENTRY_BYTES_MIN.max(end - start);
-        // Pieces that were read ahead long ago, and never asked for, stop counting.
+        // `ahead` lists the pieces that were read ahead and that no reader has reached yet. Those older
+        // than `AHEAD_MS` stop counting against the cap.
         state.ahead.shrink(u64::MAX, now - AHEAD_MS);
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
@@ -423,16 +430,21 @@ impl Cache {
         sender: watch::Sender<Outcome>,
         download: Download,
     ) {
+        // The guard unregisters the download however the task ends.
         let mut running = DownloadGuard { cache: self.clone(), key, number, has_turn: false };
         self.worker.spawn(async move {
             let cache = running.cache.clone();
-            // Pieces have one memory budget, and manifests and indexes another: see `LANE_MIB`.
+            // A "lane" is a semaphore with one permit per MiB of memory for downloads. Pieces have one,
+            // and manifests and indexes another, so that small downloads never wait for large ones.
             let lane = if key.is_piece() { 0 } else { 1 };
             let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+            // The minimum bounds the number of concurrent downloads. The maximum lets a download that
+            // exceeds the whole budget run at all.
             let turn =
                 cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));
             let outcome = match timeout(TURN_MAX, turn).await {
                 Ok(_turn) => {
+                    // In the statistics, the download now counts as running instead of waiting.
                     running.take_turn();
                     download.work.await
                 }
@@ -456,11 +468,13 @@ impl Cache {
         let value = match value {
             Some(value) if is_wanted => value,
             _ => {
+                // If the piece was read ahead, it no longer counts against the cap on read-ahead.
                 state.ahead.remove(&key);
                 return;
             }
         };
 
+        // Put the value into memory, and reserve room for it on the disk if that can take it.
         let evicted = self.keep(&mut state, key, value.clone());
         let write = match value {
             Value::Bytes(bytes) => self.plan_write(&mut state, key, number, bytes),

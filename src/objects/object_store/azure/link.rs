@@ -99,7 +99,8 @@ fn watch_expiry(access: &Access) -> Option<Arc<Dependency>> {
 }
 
 impl Link {
-    /// Checks the settings, and prepares the connection. It sends nothing.
+    /// Checks the settings, and prepares the connection to the container: its path on the server, and
+    /// the source of tokens if the account has neither key nor SAS token. Sends nothing.
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
         let (container, prefix) = http::split_place(&settings.place);
         let url = &settings.account.url;
@@ -107,7 +108,8 @@ impl Link {
         let base = url.path().trim_end_matches('/');
         let container = encoded(container);
 
-        // Azure's portal shows an address with the container at its end. An emulator's path is the account.
+        // At Azure the endpoint needs no path, but the portal shows it with the container at its end,
+        // so that is accepted. At an emulator the endpoint's path is the account, and must be kept.
         let is_azure = url.host().contains(".blob.");
         if is_azure && !base.is_empty() && base != format!("/{container}") {
             return Err(format!("the endpoint {url} names another container than {container}"));
@@ -121,8 +123,10 @@ impl Link {
             Access::Bearer => Some(Tokens::azure(&settings.identity, variables)?),
             Access::Key { .. } | Access::Sas(_) => None,
         };
+        // This fails if a bearer token would go to another machine over plain HTTP.
         let server = Server::new(url.clone(), "Azure Blob Storage", tokens.is_some())?;
         Ok(Self {
+            // While this is held, the node warns of the approaching expiry of a SAS token.
             _expiry: watch_expiry(&access),
             server,
             path,
@@ -138,8 +142,11 @@ impl Link {
         format!("{}{}/{}", self.server.endpoint.url.origin(), self.path, encoded(&self.prefix))
     }
 
-    /// Sends a request. If the store does not accept its authorization, sends it once more with a
-    /// new token or with the store's time, if either may help. A busy store is a failure.
+    /// Sends a request. If the store does not accept its authorization, sends it once more: with a new
+    /// bearer token, or else dated by the store's clock, since a wrong date makes a signature invalid.
+    ///
+    /// A busy store, or a response from a proxy, is a failure. Any other response is returned, with
+    /// `refusal` as the error text that the caller can use if it does not like the status.
     pub(super) async fn send(&self, call: Call<'_>) -> Result<Answer, Failure> {
         let mut may_repeat = true;
         loop {
@@ -147,6 +154,7 @@ impl Link {
                 Some(tokens) => Some(tokens.get().await?),
                 None => None,
             };
+            // `skew_ms` is how far the store's clock is known to be ahead of this node's.
             let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
             let response = self.send_once(&call, token.as_deref(), now).await?;
             // A proxy may answer in the store's place.
@@ -154,6 +162,7 @@ impl Link {
                 return Err(self.server.foreign(&response).into());
             }
 
+            // The address is right, then. A store that has never answered gets fewer retries.
             self.server.note_answer();
             let refusal = self.refusal(&response, token.as_deref());
             if answer::is_busy(&response) {

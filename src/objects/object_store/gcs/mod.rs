@@ -137,9 +137,12 @@ impl Gcs {
         format!("{}?uploadType={kind}&name={}", self.uploads, self.name(key))
     }
 
-    /// Sends a request, and once more with another token if the store refuses the first. A busy store is a failure.
+    /// Sends a request, and once more with a new token if the store answers 401.
+    ///
+    /// A busy store is a failure. Any other response is returned, with `refusal` as the error text that
+    /// the caller can use if it does not like the status.
     async fn send(&self, call: Call) -> Result<Answer, Failure> {
-        // The id of an upload's session is a secret, like the token.
+        // The id of an upload's session is a secret like the token, so both are hidden in error texts.
         let (_, query) = call.path.split_once('?').unwrap_or_default();
         let session = http::parameter(query, "upload_id").unwrap_or_default();
         let mut may_repeat = true;
@@ -157,7 +160,8 @@ impl Gcs {
             let response =
                 http::send(endpoint, call.method, &call.path, &headers, body, call.answer_max)
                     .await?;
-            // A web page comes from a proxy, and does not count as an answer of the store.
+            // Note that the store has answered: one that never has gets fewer retries. A web page does
+            // not count, because it comes from a proxy.
             if !response.body.trim_ascii_start().starts_with(b"<") {
                 self.server.note_answer();
             }
@@ -259,7 +263,8 @@ impl Backend for Gcs {
         })
     }
 
-    /// Reads an object, or a range of it, of at most `bytes_max`.
+    /// Makes one attempt to read an object, or a range of it, of at most `bytes_max`. A range beyond the
+    /// object's end is empty.
     fn get<'a>(
         &'a self,
         key: &'a str,
@@ -284,7 +289,9 @@ impl Backend for Gcs {
                     }
                     _ => Err(self.failure(answer).into()),
                 },
+                // Whoever may not list the bucket gets 403 for a missing object too.
                 _ if answer::may_be_missing(response) => Ok(Found::Denied(answer.refusal)),
+                // A bare 404 may come from a gateway, so a listing must confirm that the object is missing.
                 _ if self.shows_absence(key, response).await? => Ok(Found::Missing),
                 _ => Err(self.failure(answer).into()),
             }

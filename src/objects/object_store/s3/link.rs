@@ -124,8 +124,9 @@ pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, 
 }
 
 impl Address {
-    /// Resolves the server and the path of the bucket in `region`. It may read the file of
-    /// authorities.
+    /// Works out where requests for the bucket in `region` go: the server, and the bucket's path on it.
+    /// Without a configured endpoint, that is Amazon's server for the region. This may block, to read
+    /// the file with the CA certificates.
     fn route(&self, region: &str) -> Result<Route, String> {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
         let wrong = || {
@@ -144,7 +145,8 @@ impl Address {
             ));
         }
 
-        // Some stores show their users an address with the bucket at its end.
+        // Some stores show their users an address with the bucket at its end. Take it off, because it
+        // is added again below.
         let base = url.path().trim_end_matches('/');
         let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
         // The bucket goes either into the host name (virtual-hosted style) or into the path.
@@ -173,9 +175,11 @@ fn fits_into_host(bucket: &str, url: &Url) -> bool {
 }
 
 impl Link {
-    /// Completes the settings from the environment and the profile, and prepares the connection. It
-    /// sends nothing.
+    /// Prepares the connection to a bucket. Sends nothing. What the settings leave open comes from AWS's
+    /// environment variables, and then from the AWS profile.
     pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
+        // If the settings have keys of their own, the default profile is not read: it may belong to
+        // another store.
         let settings_have_keys = !matches!(settings.keys, Source::First(_));
         let account = Account::read(&variables, settings_have_keys)?;
         let setting_or = |configured: &Option<String>, names: &[&str], key: &str| {
@@ -200,6 +204,7 @@ impl Link {
             address,
             prefix,
             credentials,
+            // The remaining fields change as `send` learns about the store from its answers.
             latest_keys: Mutex::default(),
             has_answered: false.into(),
             needs_md5: settings.needs_md5.into(),
@@ -266,6 +271,8 @@ impl Link {
                 return Err(Error::Unavailable(why).into());
             }
 
+            // A store that has never answered gets fewer retries. The keys are noted so that they can be
+            // blanked out of error texts, which may quote the request.
             self.has_answered.store(true, Ordering::Relaxed);
             *self.latest_keys.lock() = Some(keys.clone());
             if is_busy(&answer) {
@@ -335,7 +342,8 @@ impl Link {
             && (self.sends_headers.load(Ordering::Relaxed) || answer::is_message(answer))
     }
 
-    /// Signs a request and sends it. With `needs_md5`, a PUT gets an MD5 checksum.
+    /// Signs a request and sends it. A body gets the checksum header that `call` asks for, except that
+    /// with `needs_md5` a PUT gets MD5.
     async fn send_once(
         &self,
         route: &Route,
@@ -368,6 +376,7 @@ impl Link {
         let query = query(&call.query);
         let request = Unsigned { method, path: &path, query: &query, headers, hash: hash.as_ref() };
 
+        // Sign with the store's time, because it refuses a request whose date is far from its own.
         let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
         let headers = signed(request, keys, &route.region, now);
         let path = if query.is_empty() { path } else { format!("{path}?{query}") };

@@ -52,6 +52,7 @@ pub(super) fn signed_for(
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
 
+    // The time has the form `YYYYMMDDTHHMMSSZ`.
     let date = &time[..8];
     let scope = format!("{date}/{region}/{service}/aws4_request");
     let id = &keys.id;

@@ -41,7 +41,8 @@ impl Role {
 
         let address =
             account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
-        // A private network may reach only the service of its own region, which need not be the bucket's.
+        // The token is exchanged at AWS's Security Token Service (STS). A private network may reach only
+        // the STS of its own region, which need not be the bucket's.
         let local_region = account.variable("AWS_REGION");
         let region = local_region.as_deref().unwrap_or(region);
         let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)))
@@ -61,7 +62,13 @@ impl Role {
         issuer.ask(credential, self.ask()).await
     }
 
-    /// Sends AssumeRoleWithWebIdentity, and sorts a failure by whether another attempt may help.
+    /// Trades the token for access keys, by the request AssumeRoleWithWebIdentity of AWS's Security Token
+    /// Service. A failure comes with its kind, which tells whether another attempt may help:
+    ///
+    /// - `Away`: the service itself has not answered.
+    /// - `Busy`: the service asks to try again later.
+    /// - `Doubtful`: a refusal that the service also gives when it has trouble itself.
+    /// - `Refused`: the service rejects the token or the role.
     async fn ask(&self) -> Asked<Issued<Keys>> {
         let body = query(&[
             ("Action", "AssumeRoleWithWebIdentity".to_owned()),
@@ -101,7 +108,7 @@ impl Role {
                 | "Throttling"
                 | "ThrottlingException"
                 | "RequestLimitExceeded" => Setback::Busy,
-                // Also the answer when the keys of the token's issuer could not be fetched.
+                // AWS also answers this if it could not fetch the keys of the token's issuer.
                 "InvalidIdentityToken" => Setback::Doubtful,
                 // A success without keys does not come from the service itself.
                 _ if answer.status == 200 => Setback::Away,

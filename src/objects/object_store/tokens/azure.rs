@@ -41,8 +41,11 @@ impl Choice {
         self.all().iter().any(|value| value.is_some())
     }
 
-    /// Reads the choice from the variables. Refuses the kinds of identity that are not supported,
-    /// so that no other takes their place.
+    /// Reads from Azure's environment variables how the node is to get tokens. The managed identity is
+    /// chosen only if the variables name no token file, client secret or federated token.
+    ///
+    /// Fails for the kinds of identity that are not supported, so that the node does not silently use
+    /// another identity than the operator meant.
     fn from_environment(variables: &Variables) -> Result<Self, String> {
         let variable = |name| Named::variable(variables, name);
         let choice = Self {
@@ -125,7 +128,14 @@ impl AzureIdentity {
     }
 
     /// Chooses the source of tokens: by the settings if they name one, otherwise by the variables.
-    /// A file is read once here, so that a mistake stops the start.
+    /// A file is read once here, so that a mistake stops the node's start.
+    ///
+    /// The first of these that is configured wins:
+    ///
+    /// 1. A file with a ready access token.
+    /// 2. An application that proves its identity with a client secret.
+    /// 3. An application that proves it with a token in a file (a workload identity).
+    /// 4. The machine's managed identity.
     pub(super) fn source(&self, variables: &Variables) -> Result<Source, String> {
         let variable = |name| Named::variable(variables, name);
         let choice = if self.choice.is_made() {
@@ -135,8 +145,7 @@ impl AzureIdentity {
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
 
-        // A token file and a managed identity are complete. An application needs more settings,
-        // below.
+        // The cases 1 and 4 return at once. An application also needs its client id and tenant, below.
         let proof = match choice {
             Choice { token_file: Some(file), .. } => {
                 read_token(&file)?;
@@ -154,7 +163,7 @@ impl AzureIdentity {
                     if self.choice.managed.is_none() { variable("IDENTITY_HEADER") } else { None };
                 let advice = "Check that the machine has a managed identity. If it has several, name one in \
                               storage.azure.client.id or AZURE_CLIENT_ID";
-                // The service answers so while it is updated.
+                // The metadata service answers 404 or 410 while it is being updated, so retry those.
                 let server = Server::for_machine(&address, advice)?.busy_with(&[404, 410]);
                 return Ok(Source::Managed { server, client, header });
             }
@@ -259,8 +268,11 @@ async fn fetch_for_application(
     issuer.ask(server.fingerprint(&[client.value(), &secret]), request).await
 }
 
-/// Asks the machine's service for the token of a managed identity. `header` is the secret that App
-/// Service and Container Apps demand, which also have another version of the interface.
+/// Asks the machine's metadata service for the token of a managed identity. `client` selects one of
+/// several identities.
+///
+/// `header` is the secret that App Service and Container Apps demand. They also speak another version
+/// of the interface than a virtual machine does, so `header` decides the version too.
 async fn fetch_managed(
     server: &Server,
     client: Option<&Named>,
@@ -285,5 +297,6 @@ async fn fetch_managed(
         let body = server.ask("GET", &path, &[header], None, secret.as_slice()).await?;
         server.read(&body, Token::issued)
     };
+    // `issuer` records the service's health, and does not repeat a request that was refused lately.
     issuer.ask(server.fingerprint(&[&path]), request).await
 }

@@ -92,18 +92,21 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
             if now < state.renewal {
                 return state.current.clone();
             }
+            // Only a credential from a token service has an expiry. One from a file or a setting has none.
             let has_expired = state.expiry.is_some_and(|expiry| expiry <= now);
             (state.current.is_ok() && !has_expired, state.expiry.is_none())
         };
 
-        // With a valid credential, do not wait for a renewal that another request has begun.
+        // `turn` is the lock that a renewal holds, so that only one runs at a time. With a valid
+        // credential, do not wait for a renewal that another request has begun.
         let turn = if is_valid {
             self.turn.clone().try_lock_owned().ok()
         } else {
             Some(self.turn.clone().lock_owned().await)
         };
         let renewal = turn.and_then(|turn| self.renew_if_due(turn));
-        // A file is read quickly, and its old content may have expired long ago.
+        // Wait if there is nothing valid to use. Also wait for a file: it is read quickly, and nothing
+        // tells whether its old content has long expired.
         if let Some(renewal) = renewal
             && (!is_valid || is_from_file)
         {

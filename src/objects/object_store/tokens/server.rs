@@ -80,8 +80,8 @@ impl Server {
         Fingerprint::new(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
     }
 
-    /// Sends a request, and returns the body if the status is 200. An error shows none of
-    /// `secrets`.
+    /// Sends a request, and returns the body if the status is 200. A failure comes with its kind: no
+    /// answer, a busy server, or a refusal. Its text shows none of `secrets`.
     pub(crate) async fn ask(
         &self,
         method: &str,
@@ -106,7 +106,8 @@ impl Server {
         let comma = if why.is_empty() { "" } else { ", " };
         let why = format!("it answers {}{comma}{why}", answer.status);
 
-        // `temporarily_unavailable` is OAuth's error code for a busy server.
+        // `self.busy` has further statuses by which this particular server says that it is busy.
+        // `temporarily_unavailable` is OAuth's error code for that.
         let is_busy =
             matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
         if is_busy || why.contains("temporarily_unavailable") {
