@@ -146,9 +146,12 @@ impl Child {
 
     /// Describes a child actor that runs on the thread which `host` returns at each start.
     ///
-    /// `make` builds the actor anew for every start, `mailbox` is its capacity for messages, and
-    /// `handle` always points to the running one. By default the child is always restarted, and has
-    /// five seconds to stop.
+    /// `make` builds the actor anew for every start. The actor must keep the `DeathWatch` that it is
+    /// given, because dropping that tells the supervisor of the actor's end. `mailbox` is the actor's
+    /// capacity for messages. `handle` is kept pointing to the running actor, so that others can reach it
+    /// across restarts.
+    ///
+    /// By default the child is always restarted, and has five seconds to stop.
     pub fn on<A>(
         name: impl Into<Arc<str>>,
         host: impl Fn() -> Host + Send + Sync + 'static,
@@ -162,6 +165,8 @@ impl Child {
         let make = Arc::new(make);
         let handle_to_set = handle.clone();
         let handle_to_clear = handle.clone();
+        // The supervisor calls `start` for each start of the child, and `clear` when it has ended. All
+        // that it keeps of a running child is the address to which it can send `Stop`.
         let start = move |watch| {
             let make = Arc::clone(&make);
             let addr = launch(host(), mailbox, move || make(watch));
@@ -230,6 +235,7 @@ fn launch<A>(
 where
     A: Actor<Context = Context<A>>,
 {
+    // Create the mailbox before the actor, so that messages can be sent to the address at once.
     let (sender, receiver) = channel(mailbox);
     let run = move || {
         let actor = Context::with_receiver(receiver).into_future(make());
@@ -241,7 +247,8 @@ where
     };
 
     match thread {
-        // An ended arbiter drops the closure and with it the `DeathWatch`, which reports the child's death.
+        // If the arbiter's thread has ended, it drops the closure. That drops the `DeathWatch` in `make`,
+        // which reports the child's death to the supervisor.
         Some(arbiter) => {
             arbiter.spawn_fn(run);
         }
