@@ -202,7 +202,13 @@ impl Code {
         encode(&self).trim_matches('"').to_owned()
     }
 
-    /// Creates a problem with this code and the code's usual severity.
+    /// Creates a problem with this code and the code's usual severity. The severities are:
+    ///
+    /// - `Failing`: something does not work.
+    /// - `Degraded`: there is less redundancy than configured.
+    /// - `Attention`: a person must act, but no restart has to wait for that.
+    /// - `Notice`: the node works, and the verdict on the cluster stays the same.
+    /// - `Unknown`: the tool cannot tell.
     pub fn problem(self, text: impl Into<String>) -> Problem {
         let severity = match self {
             Self::DiskFull
@@ -248,6 +254,7 @@ impl Code {
         };
 
         Problem {
+            // The node's id is not sent. The receiver of the problem fills it in.
             node: NodeId::default(),
             code: self,
             severity,

@@ -89,6 +89,7 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
         Regex::new(pattern).expect("the pattern is a constant")
     });
     let captures = PATTERN.captures(text)?;
+    // The form is `[sign]P[nD][T[nH][nM][n[.fraction]S]]`. `time` is the whole part from `T` on.
     let [sign, days, time, hours, minutes, seconds, fraction] =
         [1, 2, 3, 4, 5, 6, 7].map(|group| captures.get(group).map(|part| part.as_str()));
 
@@ -106,7 +107,7 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
         }
     }
 
-    // The fraction has the sign of the seconds.
+    // Pad or cut the fraction to three digits, which are milliseconds. It has the sign of the seconds.
     let fraction = fraction.unwrap_or_default();
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     let is_negative = seconds.is_some_and(|seconds| seconds.starts_with('-'));

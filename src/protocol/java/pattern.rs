@@ -80,7 +80,7 @@ impl Pattern {
 fn translate(expression: &str) -> Option<String> {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;
-    // How many brackets are open: classes may contain classes.
+    // How many character classes are open: in Java, a class may contain further classes.
     let mut depth = 0_usize;
 
     while let Some(next) = rest.chars().next() {
@@ -119,6 +119,7 @@ fn translate(expression: &str) -> Option<String> {
 /// Appends the translation of the escape sequence at the start of `rest`, which follows a backslash, to
 /// `out`. Returns the remaining text, or `None` if the escape is invalid.
 fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
+    // `\Q…\E` quotes its text. Without the `\E`, it quotes all the rest.
     if let Some(quoted) = rest.strip_prefix('Q') {
         let (literal, behind) = quoted.split_once("\\E").unwrap_or((quoted, ""));
         for letter in literal.chars() {
@@ -130,6 +131,7 @@ fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
     let letter = rest.chars().next()?;
     let behind = &rest[letter.len_utf8()..];
     match letter {
+        // In Java these classes match only ASCII, whereas in `fancy-regex` they would match Unicode.
         'd' => out.push_str("[0-9]"),
         'D' => out.push_str("[^0-9]"),
         'w' => out.push_str("[0-9A-Za-z_]"),
@@ -183,6 +185,7 @@ fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
             out.push('\\');
             out.push(letter);
         }
+        // Java refuses a backslash before any other letter. Before another character it only quotes.
         other if other.is_ascii_alphabetic() => return None,
         other => push_literal(out, other),
     }

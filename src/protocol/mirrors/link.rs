@@ -349,6 +349,7 @@ impl Link {
     /// Checks [`PREFIX`], which is put before the names of mirrored topics, and the settings that only
     /// work with it or without it.
     fn check_prefix(&self) -> Result<(), String> {
+        // `SUBJECTS` selects the schemas that a link with a prefix copies.
         let Some(prefix) = self.prefix() else {
             if self.get(SUBJECTS).is_some() {
                 return Err(format!("{SUBJECTS} has no effect without {PREFIX}."));
@@ -380,8 +381,12 @@ impl Link {
         Ok(())
     }
 
-    /// Checks the settings of a link whose connections the source opens: [`OPENED_BY`] at the
-    /// destination, and [`OFFER_LISTENER`] with [`OFFER_USER`] at the source.
+    /// Checks the settings for the case that the source opens the connections, because the destination
+    /// cannot reach it. Each side then has a link of its own:
+    ///
+    /// - The destination's link has [`OPENED_BY`]: the principal whose incoming connections it uses.
+    /// - The source's link, the offer, has [`OFFER_LISTENER`], the listener that serves the destination
+    ///   over those connections, and [`OFFER_USER`], the only principal that is served there.
     fn check_opening(&self) -> Result<(), String> {
         for key in [OPENED_BY, OFFER_USER] {
             let Some(user) = self.get(key) else { continue };
@@ -402,6 +407,8 @@ impl Link {
             ));
         }
 
+        // Refuse settings that belong to the other side. An offer copies nothing, so of the settings
+        // `mirror.*` it has only its own two, and `OWNER`, which the brokers set.
         for key in self.settings.keys().map(String::as_str) {
             if is_opened_by_source && key.starts_with("ssl.") {
                 return Err(format!(
@@ -446,6 +453,7 @@ impl Link {
             return Err("The name or the value of a setting is too long.".to_owned());
         }
 
+        // `NUMBERS` has the name, the least value and the default of each numeric setting.
         if let Some(&(_, least, _)) = NUMBERS.iter().find(|(name, ..)| *name == key) {
             return match value.trim().parse::<i64>() {
                 Ok(number) if number >= least => Ok(()),
@@ -468,6 +476,7 @@ impl Link {
         if is_security_setting(key) && self.get(PROTOCOL).is_none() {
             return Err(format!("{key} has no effect without {PROTOCOL}."));
         }
+        // The remaining settings are only recognized here, and their values are not checked.
         let text_settings = [
             BOOTSTRAP,
             PROTOCOL,

@@ -79,9 +79,15 @@ impl<'a> Inspector<'a> {
         }
     }
 
-    /// Notes the error of a record that may be invalid, with Kafka's text. If the record neither
-    /// `lacks_key` nor `is_out_of_range`, its batch claims `LogAppendTime`, which is an error only in the
-    /// cases below. `class` is the name of the Java class that Kafka's text has for the record.
+    /// Notes the error of a record, with Kafka's text. The caller has found one of three things, of which
+    /// the first that applies is reported:
+    ///
+    /// 1. The record `lacks_key`, and the topic is compacted.
+    /// 2. Its timestamp `is_out_of_range`.
+    /// 3. Its batch claims `LogAppendTime`, which a producer must not set. As in Kafka, that is tolerated
+    ///    if the topic uses `CreateTime` and the record has a timestamp.
+    ///
+    /// `class` is the name of the Java class by which Kafka's text calls the record.
     #[cold]
     fn report_error(
         &mut self,
@@ -156,6 +162,7 @@ impl<'a> Inspector<'a> {
             (ErrorCode::InvalidRecord, message)
         };
 
+        // The metrics count the records without a key.
         let fault = (self.keyless > 0).then_some(Fault::NoKey(self.keyless));
         Err(Rejected { code, message, record_errors: self.errors, fault })
     }

@@ -45,6 +45,7 @@ impl<'a> RecordStream<'a> {
             )));
         }
         Ok(Self {
+            // The batch's base offset and timestamp, to which the records' deltas are added.
             base: Base::new(&header),
             declared_count: header.records_count,
             left: header.records_count,
@@ -101,8 +102,10 @@ impl<'a> RecordStream<'a> {
         self.next_partial_slowly().map(Some)
     }
 
-    /// Reads a record field by field, without its key, value and headers. This is the slow path, for
-    /// a record that continues in the next decompressed block or is malformed.
+    /// Reads a record field by field, and skips its key, value and headers. This is the slow path, for a
+    /// record that continues in the next decompressed block or is malformed.
+    ///
+    /// The argument of `varint` chooses the error text for an invalid varint.
     fn next_partial_slowly(&mut self) -> Result<PartialRecord, RecordsError> {
         let (size, _) = self.varint(size_error)?;
         self.check_record_size(size)?;
@@ -139,13 +142,15 @@ impl<'a> RecordStream<'a> {
         Ok(PartialRecord { offset, timestamp, key_size, value_size })
     }
 
-    /// Calls `visit` for all remaining records, without their keys, values and headers.
+    /// Calls `visit` for all remaining records, without their keys, values and headers. The records are
+    /// decompressed one block at a time.
     pub(crate) fn walk(
         &mut self,
         mut visit: impl FnMut(PartialRecord),
     ) -> Result<(), RecordsError> {
         loop {
-            // Records that are completely in the buffer need no call of the reader.
+            // The fast path: parse in place the records that lie completely within the current block.
+            // `left` counts down the records that the batch's header declares.
             let buffer = self.reader.fill_buf()?;
             let mut position = 0;
             while self.left > 0
@@ -158,7 +163,8 @@ impl<'a> RecordStream<'a> {
             }
             self.reader.consume(position);
 
-            // The buffer holds no whole record: it spans blocks, or the stream has ended, or is malformed.
+            // No whole record is left in the block: the next one spans two blocks or is malformed, or
+            // all have been read. The slow path tells which.
             match self.next_partial()? {
                 Some(record) => visit(record),
                 None => return Ok(()),
@@ -224,14 +230,16 @@ impl<'a> RecordStream<'a> {
         self.read_int(10, read_varlong, field_error).map(|(value, _)| value)
     }
 
-    /// Reads a varint of up to `length_max` bytes with `read`, and returns it with its size.
-    /// `explain` converts the error of an invalid varint.
+    /// Reads a varint of up to `length_max` bytes with the parser `read`, and returns it with its size.
+    /// `explain` converts the error of an invalid varint. The size is also added to `taken`, the count of
+    /// the current record's bytes.
     fn read_int<T>(
         &mut self,
         length_max: usize,
         read: ReadInt<T>,
         explain: fn(VarintError) -> RecordsError,
     ) -> Result<(T, usize), RecordsError> {
+        // Usually the varint lies within the current decompressed block, so try that first.
         let mut bytes = [0; 10];
         let available = self.peek(&mut bytes)?;
         match read(&bytes[..available]) {
@@ -253,7 +261,8 @@ impl<'a> RecordStream<'a> {
                 }
 
                 if length == available {
-                    // No more bytes came: perhaps because the batch has reached its size limit.
+                    // No more bytes came. If that is because decompression has stopped at the size
+                    // limit, report the batch as too large instead of as cut off.
                     self.check_limit()?;
                 }
                 self.taken += length;

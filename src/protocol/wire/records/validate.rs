@@ -172,8 +172,9 @@ pub struct Validated {
     pub is_converted: bool,
 }
 
-/// Checks the records that a produce request has for one partition, by the request's `version`
-/// alone: they must be exactly one batch of format 2, and use zstd only from version 7.
+/// Checks the records that a produce request has for one partition, as far as that needs no topic
+/// settings: they must be exactly one batch of format 2, and may use zstd only if the request's
+/// `version` is at least 7.
 pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
     // The usual case needs no parsing.
     if is_one_batch(records) && version >= 7 {
@@ -206,7 +207,7 @@ pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
     }
 
     match batches.next() {
-        // A second batch is refused, in an old format too. A damaged one gets its own error.
+        // Any second batch is refused, even one in an old format. If it is damaged, that is the error.
         None => Ok(()),
         Some(Err(error)) if !matches!(error, RecordsError::OldMagic(_)) => Err(error.into()),
         Some(_) => refuse(
@@ -235,17 +236,19 @@ pub type Judge<'a> = &'a mut dyn FnMut(&Record<'_>) -> Result<(), String>;
 /// Checks the one batch in `records`, and converts it to the form that the topic stores. An incomplete
 /// batch after it is dropped.
 ///
-/// `judge` is a further check of each record. It runs in the same pass, so that the batch is
-/// decompressed only once.
+/// `judge` is an optional further check of each record, which the caller supplies. It runs in the same
+/// pass as the other checks, so that the batch is decompressed only once.
 pub fn check_each(
     mut records: Bytes,
     options: &Options<'_>,
     judge: Option<Judge<'_>>,
 ) -> Result<Validated, Rejected> {
+    // Check the batch's base offset, size and CRC, and then the counts in its header.
     let batch = only_batch(&records, options)?;
     check_header(batch.header(), options)?;
 
     let source = batch.header().codec()?;
+    // The codec to store the batch with, by the topic's `compression.type`.
     let target = match options.compression {
         // Control records are never compressed.
         Target::To(_) if source == Codec::None && batch.header().is_control() => source.into(),
@@ -262,6 +265,7 @@ pub fn check_each(
             (_, judge) => check_compressed(&batch, options, judge)?,
         };
         records.truncate(header.size_in_bytes());
+        // Write the topic's timestamp type and the true latest timestamp into the header, if they differ.
         stamp_in_place(records, header, max_timestamp, options)?
     } else {
         rebuild(&batch, target, options, judge)?
@@ -288,7 +292,7 @@ fn only_batch<'r>(records: &'r [u8], options: &Options<'_>) -> Result<Batch<'r>,
     })
 }
 
-/// Checks a batch's base offset, size and CRC.
+/// Checks a batch's base offset, size and CRC. The error texts are Kafka's.
 fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected> {
     let Options { topic, partition, max_message_bytes: limit, .. } = options;
     let header = batch.header();
@@ -314,6 +318,7 @@ fn check_frame(batch: &Batch<'_>, options: &Options<'_>) -> Result<(), Rejected>
             "Record is corrupt (stored crc = {}) in topic partition {topic}-{partition}.",
             header.crc
         );
+        // The "fault" tells the metrics which kind of invalid batch to count.
         return Err(Rejected::new(ErrorCode::CorruptMessage, message).with_fault(Fault::Crc));
     }
     Ok(())
@@ -324,7 +329,8 @@ fn is_over(size: usize, limit: i32) -> bool {
     usize::try_from(limit).is_ok_and(|limit| size > limit)
 }
 
-/// Checks the offsets, the count and the sequence number in the header of a producer's batch.
+/// Checks the offsets, the count and the sequence number in the header of a producer's batch. A batch
+/// from one of this broker's own coordinators is trusted, and may be a control batch.
 fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejected> {
     if options.origin != Origin::Client {
         return Ok(());
@@ -375,11 +381,14 @@ fn judge_uncompressed(
     inspector.finish()
 }
 
-/// Checks compressed records, and returns their latest timestamp. Decompresses them only if the topic's
-/// settings need that, or if there is a `judge`, a further check of each record.
+/// Checks the records of a compressed batch that keeps its codec, and returns their latest timestamp.
 ///
-/// Offsets must be 0, 1, 2 and so on. Kafka refuses others as well: it tries to assign new offsets, and fails because
-/// it has skipped the keys and values. Only a change of the codec assigns new offsets.
+/// Decompressing is costly, so the header is trusted unless the records must be seen: for a compacted
+/// topic, for a check of their timestamps, if the options ask for it, or for the caller's `judge`.
+///
+/// The records' offsets must then be 0, 1, 2 and so on, because the batch is stored as it is. Kafka
+/// refuses other offsets as well: it tries to renumber the records, and fails because it has skipped
+/// their keys and values. Only a change of the codec renumbers them.
 fn check_compressed(
     batch: &Batch<'_>,
     options: &Options<'_>,
@@ -390,6 +399,7 @@ fn check_compressed(
         return Ok(header.max_timestamp);
     }
 
+    // The inspector checks each record's key and timestamp, and collects the errors.
     let mut inspector = Inspector::new(header, options);
     let mut stream = stream(batch, options)?;
     let mut in_order = true;
@@ -398,7 +408,8 @@ fn check_compressed(
         in_order &= offset == expected;
         expected = expected.wrapping_add(1);
     };
-    // Without a judge, keys and values are skipped. The class names are for Kafka's error texts.
+    // Without a judge, keys and values are skipped. The name of the Java class appears in Kafka's error
+    // texts, and is the same with a judge so that the texts do not differ.
     match judge {
         None => stream.walk(|partial| {
             note_offset(partial.offset);
@@ -489,13 +500,16 @@ fn rebuild(
             inspector.ask_judge(*judge, &record);
         }
         inspector.inspect(record.partial(), "DefaultRecord");
+        // The record gets the next offset of the new batch, whatever offset it had.
         builder.append_renumbered(&record);
         if is_over(builder.size_so_far(), *limit) {
             return Err(too_large(builder.size_so_far()));
         }
     }
+    // Fails if the inspector has collected errors of any records.
     inspector.finish()?;
 
+    // Check the size again, because the compressor writes out what it has buffered only now.
     let bytes = builder.build();
     if is_over(bytes.len(), *limit) {
         return Err(too_large(bytes.len()));
