@@ -4,6 +4,9 @@
 //! Judges one node alone: it does not know whether other nodes or ports are available.
 //!
 //! The order matters: only the first broken rule is reported.
+//!
+//! `require` and `demand` both fail with their message unless their condition holds. `require` puts
+//! "requirement failed: " in front, as Kafka's checks in Scala do.
 
 use crate::server::Config;
 pub use secured::OPA_AUTHORIZER;
@@ -138,7 +141,8 @@ fn check_logs(config: &Config) -> Checked {
         !cordons_all || cordoned.len() == 1,
         "cordoned.log.dirs is either * alone or a list of directories",
     )?;
-    // The path may be copied from DescribeLogDirs, which spells it in its own way.
+    // Paths are compared by what they mean, because one may be copied from DescribeLogDirs, which
+    // spells it differently from the configuration.
     let is_known =
         |path: &String| directories.iter().any(|directory| crate::paths::is_same(directory, path));
     let unknown_paths: Vec<&str> = cordoned
@@ -212,6 +216,7 @@ fn check_roles(config: &Config) -> Checked {
          controller.quorum.bootstrap.servers instead of controller.quorum.voters.",
     )?;
 
+    // A static list of voters must have this node exactly if it is a controller.
     check_voters(config)?;
     if !is_controller {
         require(
@@ -280,8 +285,8 @@ fn check_advertised(config: &Config) -> Checked {
     let is_explicit = config.advertised_listeners_list().is_some();
     let unreachable = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
          address.";
-    // 0.0.0.0 in an explicit `advertised.listeners` is refused for every role; if derived from `listeners`, only if it
-    // would be advertised to clients.
+    // An explicit `advertised.listeners` must never have 0.0.0.0. Without that setting, `listeners` is
+    // advertised, and 0.0.0.0 is refused further below only in a broker's listeners for clients.
     if is_explicit {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
@@ -363,6 +368,9 @@ fn check_early_start(config: &Config) -> Checked {
 
 /// Returns warnings about settings that work, but are probably a mistake.
 pub(super) fn dubious(config: &Config) -> Vec<String> {
+    // First the warnings that other functions find: security settings that protect nothing, settings
+    // without effect here, settings that Kafka would refuse, socket buffers too small for a distant
+    // link, invalid values for single listeners, and the settings of the PROXY protocol.
     let mut warnings: Vec<String> =
         secured::warnings(config).chain(idle::no_effect_warnings(config)).collect();
     warnings.extend(refused_by_kafka(config));
@@ -387,6 +395,8 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
 
+    // Controllers learn the ACLs from the metadata log, which they can only replicate once they accept
+    // each other. Open Policy Agent does not use these ACLs, and has a warning of its own.
     let is_one_of_several_controllers =
         config.is_controller() && config.controller_quorum_voters().len() > 1;
     if config.has_authorizer()

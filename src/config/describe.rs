@@ -137,10 +137,14 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 /// Describes the broker's setting `name`, which may be an unknown key.
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
-    // Topic rules and the settings of tenants have free names, which no table lists.
+    // Topic rules and the settings of tenants have free names, so the table of keys lacks them.
+    // `is_rule` covers both.
     let is_rule = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
+    // The setting's type. An unknown key has none, and therefore counts as sensitive.
     let kind = broker_kind(name);
 
+    // All names under which the setting may be given: with other units of time and, for a listener's
+    // setting, without the listener's prefix. If any of them has a value from Vault, it is kept secret.
     let includes_key_without_listener = true;
     let names = keys::broker_synonyms(name, includes_key_without_listener);
     let is_from_vault = from_vault(config.originals())
@@ -149,6 +153,7 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
     let sensitive = is_sensitive(kind) || is_from_vault;
     let synonyms = synonyms(config, name, &names, sensitive);
 
+    // Of the keys that the table lacks, only rules and quotas can be changed at run time.
     let read_only = match key {
         Some(key) => key.mode == UpdateMode::ReadOnly,
         None => !is_rule && keys::find(QUOTA, name).is_none(),
@@ -182,9 +187,9 @@ fn is_sensitive(kind: Option<Kind>) -> bool {
     matches!(kind, None | Some(Kind::Password))
 }
 
-/// Lists the values that are set under any of `names`, from the strongest level down to the defaults.
-/// As in Kafka, the list begins with the first value under `name` itself. The values of a `sensitive`
-/// setting are left out.
+/// Lists the synonyms of the setting `name` for `DescribeConfigs`: each value that is set under any of
+/// its `names`. The order is this broker's dynamic settings, those for all brokers, the static
+/// configuration, and the defaults. The values of a `sensitive` setting are left out.
 fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> Vec<Synonym> {
     let overlay = config.overlay_in_force();
     let mut values = Vec::new();
@@ -206,6 +211,7 @@ fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> V
         }
     }
 
+    // As in Kafka, the list begins with the first value under `name` itself, and what precedes is dropped.
     let mut values: Vec<Synonym> =
         values.into_iter().skip_while(|synonym| synonym.name != name).collect();
     if sensitive {

@@ -84,9 +84,10 @@ fn parse_line(line: &str) -> Result<(String, String), String> {
     Ok((unescape(name)?, unescape(rest)?))
 }
 
-/// Replaces the escape sequences in a name or a value. `\u` with four digits is a unit of UTF-16, so two
-/// of them may
-/// form one character.
+/// Replaces the escape sequences in a name or a value.
+///
+/// `\u` with four digits is one unit of UTF-16, and two such escapes may form one character. So the
+/// result is collected as UTF-16.
 fn unescape(text: &str) -> Result<String, String> {
     if !text.contains('\\') {
         return Ok(text.to_string());

@@ -108,6 +108,8 @@ pub(crate) fn resolve_some(
     // `${PROVIDER:KEY}` or `${PROVIDER:PATH:KEY}`.
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
+    // `objects` and `secrets` cache what Kubernetes and Vault have answered, so that each is asked only
+    // once for a path. `secrets` is `None` if Vault is not to be asked.
     let mut providers = Providers {
         settings: settings.clone(),
         variables,
@@ -118,7 +120,8 @@ pub(crate) fn resolve_some(
     };
 
     let mut warnings = Vec::new();
-    // The login to Vault comes first: it may be in a file or a variable.
+    // Resolve the settings `vault.*` first. They have the login to Vault, which may itself be a reference
+    // to a file or a variable.
     let mut in_order: Vec<_> = settings.iter_mut().collect();
     in_order.sort_by_key(|(name, _)| !name.starts_with(vault::PREFIX));
     for (name, value) in in_order {
@@ -132,8 +135,8 @@ pub(crate) fn resolve_some(
             providers.settings.insert(name.clone(), value.clone());
         }
 
-        // `open_files` has the files that were just read and that everyone may read. A rack or an
-        // address in a file is no secret. An unknown setting may be one.
+        // `open_files` has the files that were read for this setting and that everyone may read. Warn only
+        // if the setting is a password, or is unknown and so may be one. A rack or an address is no secret.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
             let warning =
@@ -144,7 +147,8 @@ pub(crate) fn resolve_some(
         }
     }
 
-    // Record which settings came from Vault, so that DescribeConfigs hides them.
+    // Record the names of the settings that came from Vault, in an extra setting, so that
+    // DescribeConfigs hides their values.
     if !providers.from_vault.is_empty() {
         settings.insert(FROM_VAULT.to_owned(), providers.from_vault.join(","));
     }
@@ -206,7 +210,8 @@ impl Providers<'_> {
         }
     }
 
-    /// The value of a reference in the setting `name`; none if it belongs to no provider and stays as it is.
+    /// Resolves the reference `${provider:path:key}` in the setting `name`. Returns `None` if the reference
+    /// is to stay as text: there is no such provider, or it is Vault and Vault is not to be asked.
     fn get(
         &mut self,
         name: &str,
@@ -292,13 +297,15 @@ impl Providers<'_> {
         if path.is_empty() || key.is_empty() {
             return Err("the reference must be ${vault:PATH:KEY}".to_owned());
         }
-        // Such a setting is the broker's default for topics or groups.
+        // A default for topics or groups is shown to every client that describes one of them.
         if is_inherited(name) {
             return Err(
                 "clients see this setting as a default, so it cannot be a secret".to_owned()
             );
         }
 
+        // Each path is read once. This crate does no networking, so the program has installed a function
+        // for that in `READ_SECRET`.
         let values = match secrets.entry(path.to_owned()) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => {
@@ -307,11 +314,14 @@ impl Providers<'_> {
             }
         };
         let value = values.get(key).ok_or_else(|| format!("that secret of Vault has no {key}"))?;
+        // Note the setting, so that DescribeConfigs hides its value.
         self.from_vault.push(name.to_owned());
         Ok(Some(value.clone()))
     }
 
-    /// Joins those values of a Secret or a ConfigMap whose keys match `pattern`, in the order of the keys.
+    /// Resolves a reference to a Secret or a ConfigMap of Kubernetes, as `resource` says. `path` is its
+    /// `NAMESPACE/NAME`. Returns the values whose keys match the glob `pattern`, joined in the order of
+    /// the keys.
     fn read_from_kubernetes(
         &mut self,
         provider: &str,
@@ -325,6 +335,7 @@ impl Providers<'_> {
         let separator =
             self.parameter(provider, "separator").map_or("\n", String::as_str).to_owned();
 
+        // Each object is read once, by the function that the program has installed in `READ_OBJECT`.
         let values = match self.objects.entry((resource, path.to_owned())) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => {
@@ -339,7 +350,8 @@ impl Providers<'_> {
             .filter(|(key, _)| glob.is_match(key))
             .map(|(_, bytes)| String::from_utf8_lossy(bytes))
             .collect();
-        // No match is an error: an empty trust store setting would mean the public authorities.
+        // No match is an error and not an empty value: with an empty trust store setting, the node would
+        // trust the public authorities instead.
         if matches.is_empty() {
             return Err(format!("{path} has no key {pattern}"));
         }

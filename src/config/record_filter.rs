@@ -59,7 +59,7 @@ fn pattern(text: &str) -> Vec<PatternPart> {
     parts
 }
 
-/// Whether the whole text fits the pattern of `LIKE`.
+/// Whether the whole text fits the pattern of `LIKE`, in which `AnyText` is `%` and `AnyCharacter` is `_`.
 ///
 /// After a mismatch, the last `%` takes one more character, and matching goes on from there. Earlier
 /// ones are never tried again.
@@ -82,7 +82,7 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
                 text = rest.as_str();
             }
             (_, None) => return false,
-            // A mismatch.
+            // A mismatch. Let the last `%` take one more character, and match what follows it again.
             _ => {
                 let Some((after, from)) = retry else { return false };
                 let mut rest = from.chars();
@@ -329,6 +329,7 @@ impl Parser {
         } else {
             match self.next() {
                 (_, Token::Open) => {
+                    // A whole filter again: conditions joined by `AND` and `OR`.
                     let filter = self.disjunction()?;
                     self.expect_close()?;
                     filter
@@ -372,6 +373,7 @@ impl Parser {
             self.position += 1;
             return Ok(RecordFilter::Compare(name, comparison, self.value()?));
         }
+        // A name alone tests whether the record has that header.
         Ok(RecordFilter::Has(name))
     }
 

@@ -21,6 +21,8 @@ These keys are read if `authorizer.class.name` is set.
 /// Returns the reference page in Markdown, with a table for each kind of settings.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
+    // Each table has a column that says whether Vltava implements the key. The last column is either how
+    // the key can be changed at run time, or the node's key that supplies its default.
     let effect_of_key = |key: &Key| effect(key.name);
     let section = |title: &str, text: &str| format!("\n## {title}\n\n{text}\n\n");
 
@@ -28,6 +30,7 @@ pub fn page() -> String {
     table(&mut page, BROKER, LastColumn::UpdateMode, effect_of_key);
     page.push_str(&section("Vltava's own", "These keys of `server.properties` are not Kafka's."));
     table(&mut page, OWN, LastColumn::UpdateMode, effect_of_key);
+    // A fixed text about the authorizer's settings.
     page.push_str(AUTHORIZER);
 
     page.push_str(&section(

@@ -132,7 +132,8 @@ impl Config {
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
         let given = overlay.clone();
-        // Dynamic settings that cannot be used are left out, with a warning.
+        // `given` keeps the dynamic settings as they are stored. `overlay` leaves out those that cannot be
+        // used, with a warning.
         let overlay = usable(&originals, overlay, &mut warnings);
         let values = parse_all(&effective(&originals, &overlay))?;
 
@@ -151,6 +152,7 @@ impl Config {
             notes: Vec::new(),
         };
 
+        // Fill in the roles, listeners, protocols and voters, which were left empty above.
         config.derive()?;
         check::check(&config)?;
         config.warnings.extend(check::dubious(&config));
@@ -218,13 +220,15 @@ impl Config {
             return (whole, Vec::new());
         }
 
-        // Apply the changes one at a time: first those for all brokers, then those for this one.
+        // Some change is invalid. Apply the changes one at a time, each on top of those accepted so far:
+        // first the settings for all brokers (`is_default`), then those for this one.
         let mut config = self.clone();
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();
         for is_default in [true, false] {
             let wanted = wanted.level(is_default);
             let current = config.overlay.level(is_default).clone();
+            // A setting that is no longer wanted is a change too.
             let removed = current.keys().filter(|name| !wanted.contains_key(*name));
             for name in wanted.keys().chain(removed) {
                 let mut next = config.overlay.clone();
@@ -252,6 +256,7 @@ impl Config {
         }
 
         warnings.extend_from_slice(&refusals);
+        // Remember all that is stored, including what was refused.
         config.given = wanted;
         config.warnings = warnings;
         (config, refusals)

@@ -52,6 +52,7 @@ fn warning_for(name: &str) -> Option<String> {
         ));
     }
 
+    // Known are the broker's settings, the rules for topics, and those of Strimzi's plug-ins.
     if keys::find_setting(key).is_some()
         || crate::topic_rules::is_rule(name)
         || crate::strimzi::is_setting(name)
@@ -62,10 +63,12 @@ fn warning_for(name: &str) -> Option<String> {
     if let Some(why) = keys::removed(key) {
         return Some(format!("{name} is no longer a setting: {why}"));
     }
+    // A topic's setting in a broker's file, such as `retention.ms` for `log.retention.ms`.
     if let Some(synonym) = keys::find(TOPIC, key).and_then(|key| topic_synonyms(key.name).first()) {
         let synonym = synonym.name;
         return Some(format!("{name} is a topic setting: the broker-wide default is {synonym}"));
     }
+    // Suggest a known key that differs by at most so many letters.
     let letters_max = 3;
     Some(match nearest(key, letters_max) {
         Some(near) => format!("unknown setting {name}: did you mean {prefix}{near}?"),

@@ -37,7 +37,9 @@ pub(super) fn non_empty<'a>(variables: &'a Map, name: &str) -> Option<&'a str> {
 /// `KAFKA_SSL_…_FILENAME` and `…_CREDENTIALS` name files of this folder.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-/// Adds the key store, the trust store and their passwords from the files in [`SECRETS`].
+/// Adds the key store, the trust store and their passwords, by the convention of the Apache and
+/// Confluent images: variables name files in the folder [`SECRETS`]. A `…_CREDENTIALS` file holds a
+/// password.
 fn add_secret_files(variables: &Map, settings: &mut Map, read: Read<'_>) -> Result<(), String> {
     for (variable, key) in [
         ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
@@ -84,7 +86,8 @@ pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)
 }
 
 /// Adds the key store, the trust store and the rules for client certificates as `bitnami/kafka`
-/// does. The files have fixed names, in a folder `certs`.
+/// does. The files have fixed names, in the folder `certs` below the image's own configuration folder
+/// or below the mounted one. `protocols` has the name and the security protocol of each listener.
 fn add_bitnami_certificates(
     variables: &Map,
     protocols: &[(String, String)],
@@ -110,6 +113,7 @@ fn add_bitnami_certificates(
     let kind = ending.to_uppercase();
     insert_default(settings, "ssl.keystore.type", kind.clone());
     insert_default(settings, "ssl.truststore.type", kind);
+    // With PEM the key and its chain are two files, so their contents go into the settings.
     if is_pem {
         let (key, _) = read_required("kafka.keystore.key")?;
         insert_default(settings, "ssl.keystore.key", file_text(&key));
