@@ -175,6 +175,8 @@ impl Sources<'_> {
         let overrides =
             Layer { origin: "--override".to_string(), settings: parse_overrides(&self.overrides)? };
 
+        // Each source overrides those before it. Each `Layer` puts its settings into the one table
+        // `TABLE`, so that the `config` crate does not split their keys at the dots.
         let table = ::config::Config::builder()
             .add_source(file)
             .add_source(environment)

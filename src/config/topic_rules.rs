@@ -102,9 +102,12 @@ const fn is_number(kind: Kind) -> bool {
     matches!(kind, Kind::Int | Kind::Short | Kind::Long | Kind::Double)
 }
 
-/// Adapts a parsed condition to topics, in place. A name alone comes to mean that the setting is true
-/// or not empty, and literals get their canonical form. Refuses a condition whose types do not match,
-/// since it would be the same for every topic by mistake.
+/// Prepares a parsed condition, in place, for being applied to the settings of topics instead of the
+/// headers of records.
+///
+/// A name alone comes to mean that the setting is true or not empty, and literals get their canonical
+/// form. A comparison of a setting with a literal of another type is refused: it would have the same
+/// result for every topic, which can only be a mistake.
 fn bind(condition: &mut RecordFilter) -> Result<(), String> {
     match condition {
         RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
@@ -153,7 +156,9 @@ fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Re
         Literal::Number(_) if !is_number(kind) => {
             Err(format!("compare {name} with a text in single quotes"))
         }
-        // In these settings -1 means "no limit". As infinity, it satisfies `retention.ms >= 1000`.
+        // In these settings -1 means "no limit". A topic's -1 is compared as infinity, so that it
+        // satisfies `retention.ms >= 1000`. The rule's own -1 must become the same value. With `<` or
+        // `>` it would not mean what it seems to, so only `=` and `!=` are allowed.
         Literal::Number(number) if *number < 0.0 && LIMITS.contains(&name) => {
             if *number != -1.0 || !matches!(comparison, Comparison::Equal | Comparison::Different) {
                 return Err(format!(

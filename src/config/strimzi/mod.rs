@@ -127,13 +127,16 @@ pub fn complete(
     variables: &Map,
     agent: Option<Map>,
 ) -> Result<Vec<String>, String> {
+    // The file of a supported operator always lists its provider of Secrets.
     if !is_from_operator(settings) {
         return Err(format!(
             "config.providers lacks {SECRETS}: this release of Strimzi is too old, see docs/start/strimzi.md"
         ));
     }
 
-    // Kafka reads no `KAFKA_…` variable as a setting in these pods.
+    // Kafka reads no `KAFKA_…` variable as a setting in these pods, so only `VLTAVA_…` counts. Even those
+    // may set only Vltava's own keys: if one of Kafka's differed from the file, the operator would
+    // restart the node.
     let mut vltava_variables = variables.clone();
     vltava_variables.retain(|name, _| name.starts_with("VLTAVA_"));
     let (from_variables, mut warnings) = settings_in_container(&vltava_variables, &Map::new());
