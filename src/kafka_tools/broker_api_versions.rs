@@ -50,6 +50,7 @@ async fn print_each(
     wait: Duration,
 ) -> Result<bool, Exception> {
     let mut have_all_answered = true;
+    // DescribeCluster, without the brokers that are fenced.
     let described = cluster.describe(controllers, false).await?;
     for broker in described.brokers {
         let id = broker.broker_id;
@@ -67,6 +68,7 @@ async fn print_each(
         };
         match connected {
             Ok(connection) => {
+                // Opening the connection has already asked the node for its API versions.
                 let offered = connection.versions().map(|(key, min, max)| (key, min..=max));
                 say(&format!("{head}(\n{}\n)\n", table(&offered.collect_map())));
             }

@@ -146,6 +146,7 @@ async fn check_feature(
 }
 
 /// Waits until the expected number of brokers is up, and checks the administrative features.
+/// `check_feature` tries a request, and fails unless it is supported exactly if that is expected.
 async fn administer(expected: &Expected) -> Result<(), Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "adminclient-1")?;
 
@@ -226,8 +227,8 @@ async fn produce(expected: &Expected, records: &[Vec<u8>]) -> Result<(), Excepti
     Ok(())
 }
 
-/// Checks the features of consumers, and that the topic begins with `records`. These were produced
-/// after `start_ms`, and must arrive by `deadline`.
+/// Checks the features of consumers, and that the topic begins with the two `records` that this
+/// tool has produced after `start_ms`. They must arrive by `deadline`.
 async fn consume(
     expected: &Expected,
     start_ms: Millis,
@@ -236,6 +237,7 @@ async fn consume(
 ) -> Result<Outcome, Exception> {
     let mut cluster = tool::cluster(&expected.bootstrap, &expected.properties, "consumer-1")?;
     let topics = [expected.topic.clone()];
+    // The topic may be created automatically by this request.
     let metadata = cluster.metadata(Some(&topics), true).await?;
     check_cluster_id(expected, &metadata)?;
 
@@ -257,6 +259,7 @@ async fn consume(
     offsets(&mut cluster, all_at(EARLIEST)).await?;
     offsets(&mut cluster, all_at(LATEST)).await?;
 
+    // Read the first two records, with a small limit on the size of a fetch.
     let seen = read(expected, deadline).await?;
     let [first, second] = seen.as_slice() else {
         return Err(Exception::plain(format!("Timed out after {} ms.", TIME_LIMIT.as_millis())));
@@ -266,7 +269,9 @@ async fn consume(
             "The first record is from another writer. The trial needs an empty topic.",
         ));
     }
-    // Since KIP-74 a fetch returns the first batch whatever its size.
+    // The command line may expect a record above that limit to fail, as it did with old brokers.
+    // Since KIP-74 a fetch returns the first batch whatever its size, and both records have just
+    // arrived.
     if expected.record_too_large {
         return Err(Exception::plain(
             "A record above max.partition.fetch.bytes was delivered, against the expectation",

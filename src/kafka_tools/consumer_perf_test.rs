@@ -93,7 +93,8 @@ fn settings(given: &Given) -> Result<Settings, Exception> {
         None => Subject::Include(given.value("include")?.unwrap_or_default().to_owned()),
     };
 
-    // Without `--group` the group gets a random name. If no random bytes are available, zeros do.
+    // Without `--group` the group gets a random name. If no random bytes are available, the zeros
+    // stay.
     let mut random = [0; 4];
     let _ = getrandom::fill(&mut random);
     let generated = || format!("perf-consumer-{}", u32::from_le_bytes(random) % 100_000);
@@ -171,6 +172,7 @@ async fn consume(options: Options) -> Result<(), Exception> {
         if let Some(chunk) = chunk {
             count(&mut consumer, &chunk, &mut total)?;
             last_record = Instant::now();
+            // For a large total, the bar is redrawn only at round counts, so round this one down.
             progress.at(total.records / 1024 * 1024);
         }
 
@@ -179,6 +181,7 @@ async fn consume(options: Options) -> Result<(), Exception> {
                 let now = stamp(Clock::System.now());
                 let figures =
                     figures(total, at_last_line, last_line.elapsed(), rebalanced_since_line);
+                // The 0 is Kafka's column `threadId`.
                 say(&format!("{now}, 0, {figures}\n"));
             }
             at_last_line = total;

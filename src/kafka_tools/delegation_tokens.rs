@@ -102,12 +102,15 @@ fn format_principals(principals: &[(String, String)]) -> String {
 /// Creates a token and prints it. Without `--owner-principal` it belongs to the user.
 async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let renewers = principals(given, "renewer-principal")?;
+    // -1 leaves the lifetime to the broker.
     let max_lifetime_ms = given.number::<i64>("max-life-time-period")?.unwrap_or(-1);
     say(&format!(
         "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}\n",
         format_principals(&renewers)
     ));
 
+    // Without an owner, the request has an empty type and name, which stand for the user who sends
+    // it.
     let owner = principals(given, "owner-principal")?.into_iter().next();
     let (owner_type, owner_name) = owner.unwrap_or_default();
     let renewers_shown = format_principals(&renewers);

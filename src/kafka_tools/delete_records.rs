@@ -35,11 +35,15 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     let marks = tool::run(delete(&mut cluster, offsets));
     say("Records delete operation completed:\n");
 
+    // `shortened` names the partitions that succeeded, for the note at the end about what was
+    // destroyed.
     let mut shortened = Vec::new();
     for (partition, mark) in marks {
         match mark {
             Ok(mark) => shortened.push(format!("{partition} before offset {mark}")),
             Err(_) => {
+                // The first line appears only when the tool imitates Kafka's. The second makes it
+                // fail only when it does not.
                 vltava_tools::output::begin_error(&format!(
                     "ERROR The records of {partition} were not deleted.\n"
                 ));
@@ -112,6 +116,7 @@ async fn delete(cluster: &mut Cluster, mut pending: BTreeMap<TopicPartition, Off
                 }
             }
         }
+        // `again` waits before the next round, and returns false once the deadline has passed.
         if pending.is_empty() || !pause.again().await {
             break;
         }
@@ -129,7 +134,8 @@ async fn send_round(
     cluster: &mut Cluster,
     pending: &BTreeMap<TopicPartition, Offset>,
 ) -> Vec<(TopicPartition, Result<Offset, ClientError>)> {
-    // Without metadata all partitions fail with a timeout, which is retriable.
+    // Refresh the leaders. If that fails, give every partition a timeout as its outcome: that is
+    // retriable, so the caller tries again.
     if let Err(error) = topics::refresh(cluster, pending.keys()).await {
         let why = error.to_string();
         return pending

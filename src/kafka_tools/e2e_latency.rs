@@ -50,6 +50,7 @@ struct Options {
 
 /// Parses and checks the command line.
 fn options(args: &[String]) -> Result<Options, Stop> {
+    // The deprecated form of the command line has positional arguments. Convert them to options.
     let args = with_option_names(args)?;
     let given = USAGE.parse_some(&args)?;
     given.require(&["bootstrap-server", "topic", "num-records", "producer-acks", "record-size"])?;
@@ -128,7 +129,8 @@ async fn measure(options: Options) -> Result<(), Exception> {
 
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;
-    // All records are alike. A negative size of the headers' values makes them null.
+    // All records are alike: their keys, values and header keys are prefixes of one run of letters.
+    // A negative size of the headers' values makes them null.
     let letters = vec![b'x'; options.size.max(options.key_size).max(options.header_key_size)];
     let part = |size: usize| letters.get(..size).unwrap_or_default();
     let header_value = vec![b'h'; usize::try_from(options.header_size).unwrap_or(0)];
@@ -154,6 +156,7 @@ async fn measure(options: Options) -> Result<(), Exception> {
         let Some(chunk) = next_chunk(&mut consumer).await? else {
             return Err(Exception::plain("The record has not come back within 60000 ms"));
         };
+        // What has arrived must be exactly the record that was sent.
         check(&chunk, &record)?;
 
         let elapsed = start.elapsed();

@@ -98,7 +98,8 @@ fn name_and_level(text: &str) -> Result<(String, i16), Exception> {
     }
 }
 
-/// Prints the supported and the finalized levels of all features, as `node` or any node has them.
+/// Prints the supported and the finalized levels of all features, which a node reports in its
+/// response to ApiVersions. Asks `node`, or any node if that is `None`.
 async fn describe(
     cluster: &mut Cluster,
     parsed: &Parsed,
@@ -243,6 +244,7 @@ fn requested_levels(parsed: &Parsed) -> Result<Levels, Exception> {
     let mut levels = Levels::new();
     let features = parsed.values("feature");
     let parse_release = |text: &str| {
+        // The tool accepts every version that has a name, even one that clusters may not use yet.
         let version = release(text, MetadataVersion::LATEST_TESTING);
         version.map_err(|failure| Exception::plain(failure.to_string()))
     };
@@ -268,7 +270,8 @@ fn requested_levels(parsed: &Parsed) -> Result<Levels, Exception> {
         levels.insert(METADATA_VERSION.to_owned(), version.level());
         for feature in FEATURES.iter() {
             let level = feature.default(version);
-            // Level 0 disables a feature, which is no upgrade.
+            // Level 0 disables a feature, so `upgrade` leaves out the features that are off by
+            // default.
             if level > 0 || parsed.command != "upgrade" {
                 levels.insert(feature.name.to_owned(), level);
             }

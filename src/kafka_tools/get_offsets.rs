@@ -134,8 +134,11 @@ fn rule(text: &str) -> Result<Rule, Exception> {
     Ok(Rule { topics, from, until })
 }
 
-/// Prints `topic:partition:offset` for each partition that a rule selects. A partition without an
-/// offset at that time is left out, and one with an error is reported and skipped.
+/// Prints `topic:partition:offset` for each selected partition. The command line selects them by
+/// rules, each of which is a pattern for topics with a range of partitions.
+///
+/// A partition without an offset at the wanted time is left out. One with an error is reported and
+/// skipped.
 async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let answer = cluster.metadata(None, true).await?;
     ClientError::check(answer.error_code, None)?;
@@ -175,6 +178,8 @@ async fn print(cluster: &mut Cluster, options: &Options) -> Result<(), Exception
             Ok(_) => {}
             Err(error) => {
                 let why = Exception::from(error);
+                // Kafka's tool still exits with 0 after this. Under Vltava's own conventions the
+                // tool fails.
                 vltava_tools::output::note_soft_failure();
                 complain(&format!("Skip getting offsets for {topic_partition}: {why}\n"));
             }

@@ -68,14 +68,15 @@ impl GroupType {
         Ok(names)
     }
 
-    /// Deletes those of the groups `names` that are empty. `missing` makes the error for a name
-    /// that is no group of this type.
+    /// Deletes those of the groups `names` that are empty, and returns the outcome for each group,
+    /// which the caller prints. `missing` makes the error for a name that is no group of this type.
     pub(super) async fn delete(
         &self,
         cluster: &mut Cluster,
         names: Vec<String>,
         missing: impl Fn(&str) -> Exception,
     ) -> Result<Deletion, Failure> {
+        // The name of this type of groups, as it begins a sentence.
         let title = self.title;
         let listed = self.groups(cluster).await?;
         let mut deletion = Deletion::new(self.name);

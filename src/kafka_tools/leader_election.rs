@@ -100,9 +100,11 @@ fn format_partitions(partitions: &mut [TopicPartition]) -> String {
     partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. `kind` is the
-/// type of election, after its name for the output. A partition that has the right leader already
-/// is no failure.
+/// Elects leaders for `partitions`, or with `None` for all, and prints the outcomes. A partition
+/// that has the right leader already is no failure.
+///
+/// `kind` is the type of election, preferred or unclean, in two forms: its name for the output, and
+/// its value for the request.
 async fn elect(
     cluster: &mut Cluster,
     kind: Option<(&str, Election)>,

@@ -82,6 +82,7 @@ async fn describe(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exceptio
     let partition =
         answer.topics.first_mut().and_then(|topic| topic.partitions.pop()).unwrap_or_default();
     if parsed.has("status") {
+        // DescribeQuorum lacks the cluster's id, so get that by DescribeCluster.
         let described = cluster.describe(parsed.has("bootstrap-controller"), false).await?;
         say(&status(&described.cluster_id, &answer, &partition));
     } else {
@@ -108,7 +109,8 @@ fn status(
         partition.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(&leader);
     let lag_ms = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
         _ if slowest.replica_id == leader.replica_id => 0,
-        // The replica never caught up with the leader, so there is no lag in time.
+        // The leader has a time, but the slowest voter has never caught up (-1). Its lag in time is
+        // then unknown, which is printed as -1.
         (1.., -1) => -1,
         (leader, slowest) => leader - slowest,
     };

@@ -179,6 +179,8 @@ async fn consume_one(
         total.set(total.get() + consumed.records - before);
 
         let now = Clock::System.now();
+        // As in Kafka, an invalid reporting interval is an error only here, once records have
+        // arrived.
         if !batches.is_empty() && now - last_line >= options.interval_ms.clone()? {
             if options.detailed {
                 let figures = figures(consumed, at_last_line, last_line, now);

@@ -128,6 +128,7 @@ async fn consume(options: Options) -> i32 {
                         break;
                     }
                 };
+        // Print an event for each assignment and revocation that the poll has brought.
         print_rebalances(&mut consumer);
 
         let taken = match polled {
@@ -138,9 +139,11 @@ async fn consume(options: Options) -> i32 {
             Err(thrown) => Err(thrown),
         };
         if let Err(thrown) = taken {
+            // Kafka's tool prints the error, and still exits with 0.
             thrown.report_soft();
             break;
         }
+        // Without automatic commits, commit after each chunk of records.
         if !auto_commit {
             commit(&mut consumer).await;
         }

@@ -46,9 +46,9 @@ struct Options {
     producer: Settings,
 }
 
-/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported
-/// differently.
+/// Reads and checks the options. There are two kinds of errors, because Kafka's tool reports them
+/// differently. The outer one is an invalid command line. The inner one is an exception from a
+/// later step, such as a bad property.
 fn read_options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let int = |name| TOOL.number::<i32>(parsed, name);
     let long = |name| TOOL.number::<i64>(parsed, name);
@@ -148,6 +148,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
             value: Some(value.as_bytes()),
             headers: &[],
         };
+        // The tag comes back with the record's outcome, whose event prints key and value.
         let tag = Sent { key: key.clone(), value: value.clone() };
 
         let outcome = tokio::select! {

@@ -55,9 +55,9 @@ struct Options {
     reset: Option<String>,
 }
 
-/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported
-/// differently.
+/// Reads and checks the options. There are two kinds of errors, because Kafka's tool reports them
+/// differently. The outer one is an invalid command line. The inner one is an exception from a
+/// later step, such as a bad property.
 fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception>, Stop> {
     let max = TOOL.number::<i32>(parsed, "max-messages")?.unwrap_or(-1);
     let (mode, pattern) = match read_acknowledgement_options(parsed) {
@@ -78,6 +78,7 @@ fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception
         Ok(properties) => properties.unwrap_or_default(),
         Err(thrown) => return Err(TOOL.wrong(&thrown.message)),
     };
+    // The file's plain properties are kept too, for the admin client that sets the reset strategy.
     let mut consumer_properties = properties.clone();
     consumer_properties.push(("group.id".to_owned(), value("group-id")));
     consumer_properties.push(("bootstrap.servers".to_owned(), value("bootstrap-server")));
@@ -95,7 +96,8 @@ fn read_options(parsed: &Parsed) -> Result<Result<(Settings, Options), Exception
     Ok(Settings::new(&value("topic"), &consumer_properties).map(|settings| (settings, options)))
 }
 
-/// Reads `--acknowledgement-mode` and `--ack-pattern`.
+/// Reads `--acknowledgement-mode` and `--ack-pattern`, the list of types with which records are
+/// acknowledged in turn. The errors imitate Java's for an unknown constant of an enum.
 fn read_acknowledgement_options(
     parsed: &Parsed,
 ) -> Result<(Mode, Vec<AcknowledgeType>), Exception> {
@@ -144,6 +146,8 @@ async fn consume(settings: Settings, options: Options) -> i32 {
     }
 
     let mut consumer = ShareConsumer::new(settings);
+    // For each record whose lock was renewed, the position in `--ack-pattern` at which it
+    // continues.
     let mut renewed = BTreeMap::new();
     let mut acknowledged = 0;
     let mut code = 0;
@@ -157,6 +161,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
                 break;
             }
         };
+        // A record counts only once the broker has answered its acknowledgement.
         acknowledged += print_outcomes(&mut consumer, &options);
 
         let taken = match polled {
@@ -178,6 +183,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
         };
         acknowledged += print_outcomes(&mut consumer, &options);
         if let Err(thrown) = committed {
+            // Kafka's tool prints the error, and still exits with 0.
             thrown.report_soft();
             break;
         }
@@ -208,8 +214,11 @@ async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Ex
     settings::alter(&mut cluster, change).await.map_err(Exception::from)
 }
 
-/// Prints the events for the polled records, then acknowledges them. `renewed` holds the position
-/// in the acknowledgement pattern at which each renewed record continues.
+/// Prints the events for the polled records, then acknowledges them.
+///
+/// A record's offset selects its type of acknowledgement from `--ack-pattern`. A record that is
+/// renewed comes back, and then gets the next type. `renewed` holds that position in the pattern
+/// for each.
 fn print_and_acknowledge(
     consumer: &mut ShareConsumer,
     polled: &[Acquired],

@@ -93,8 +93,8 @@ async fn describe(
     Ok(entries)
 }
 
-/// Deletes the entries of `plan`, or all entries of a resource for which `plan` names none. Asks
-/// for confirmation for each resource, unless `force` is set.
+/// Deletes the ACL entries that `plan` lists for each resource. A resource without entries stands
+/// for all of its entries. Asks for confirmation for each resource, unless `force` is set.
 async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
     let mut removed = Vec::new();
     for (resource, entries) in plan {
@@ -108,6 +108,7 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
             continue;
         }
 
+        // One filter that matches exactly each entry, or else one for the whole resource.
         let mut filters: Vec<_> =
             entries.into_iter().map(|entry| acls::exactly(resource.acl(entry))).collect();
         if filters.is_empty() {
@@ -117,6 +118,8 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
         let matching = describe(cluster, filters.clone()).await.ok();
         acls::delete(cluster, filters).await.map_err(Exception::from)?;
 
+        // Kafka's tool prints no such warning, and a script may take it for a failure. `may_remark`
+        // is false when the tool runs as Kafka's without a terminal.
         if matching.as_ref().is_some_and(Entries::is_empty) && vltava_tools::output::may_remark() {
             vltava_tools::output::warn(&format!(
                 "No ACL of `{resource}` matches, so none was removed."
@@ -128,6 +131,7 @@ async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(),
         }
     }
 
+    // Say on standard error what was removed, and in which cluster.
     crate::destroyed::tell(cluster, "Removed", &removed).await;
     Ok(())
 }

@@ -47,6 +47,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 }
 
 /// Refuses options that exclude each other, or that lack an option which they need.
+///
+/// `given.exclude(name, others)` fails if `--name` is on the command line together with any of
+/// `others`.
 fn check_combinations(given: &Given) -> Result<(), Stop> {
     given.exclude(
         "list",

@@ -99,8 +99,12 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
     Ok(plan)
 }
 
-/// Returns the entries that the command line describes. A resource has no entries if no principal
-/// is named, which for a removal means all of its entries.
+/// Returns the ACL entries that the command line describes, by resource. `--add` uses this too,
+/// with further checks. The operations come from `--preset`, from `--role`, from `--producer` and
+/// `--consumer`, or else from `--operation`.
+///
+/// A resource has no entries if no principal is named, which for a removal means all of its
+/// entries.
 pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let resources = resources(given)?;
@@ -120,6 +124,7 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     let producer = given.has("producer");
     let consumer = given.has("consumer");
     let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
+    // Adds the entries for `operations` to each named resource of the type `kind`.
     let mut add = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
         let named = entries(given, &operations.iter().copied().map(Some).collect::<Vec<_>>())?;
         for resource in resources.iter().filter(|resource| resource.resource_type == kind) {
@@ -236,7 +241,9 @@ fn check_operations(
     Ok(())
 }
 
-/// An entry for every combination of principal, host and operation.
+/// Returns an entry for every combination of the principals and hosts on the command line with
+/// `operations`, for both allowing and denying. An operation that is `None` had an unknown name,
+/// and is skipped.
 fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<Entry>, Exception> {
     let mut entries = BTreeSet::new();
     for (permission_type, principal_option, host_option) in [
@@ -311,12 +318,15 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
         ("user-principal", ResourceType::User),
     ] {
         for name in given.values(option) {
+            // All names but transactional ids are trimmed.
             let name = if option == "transactional-id" { name } else { name.trim() };
             resources.insert(Resource { resource_type, name: name.to_owned(), pattern_type });
         }
     }
 
-    // A role is stored as a topic resource with a reserved prefix.
+    // Kafka's protocol has no type of resource for roles. So the members of a role are stored as
+    // ACLs on a topic whose name is the role's after a reserved prefix. The user may write `Role:`
+    // before it.
     for role in given.values("role").into_iter().map(str::trim) {
         let name = format!("{ROLES}{}", role.strip_prefix(ROLE).unwrap_or(role));
         resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });

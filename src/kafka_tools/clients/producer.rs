@@ -23,7 +23,10 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads and checks the settings in `properties`. Missing settings get the producer's defaults.
+    /// Reads and checks the producer's settings in `properties`. Missing settings get the defaults.
+    ///
+    /// The result has two forms: `config` with all of Kafka's settings, and `writing` with those
+    /// for the producer of the client library.
     pub(crate) fn new(properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Producer, properties)?;
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
@@ -73,8 +76,11 @@ impl Settings {
     }
 }
 
-/// Whether the producer is idempotent. It is by default, unless other settings conflict; if the user enabled it
-/// explicitly, a conflict is an error.
+/// Whether the producer is idempotent, which it is by default.
+///
+/// `retries=0`, or `acks` other than all, silently turns idempotence off, unless the user has
+/// enabled it explicitly: then that is an error. Too many requests in flight are an error in either
+/// case.
 fn is_idempotent(
     config: &ClientConfig,
     acks: i16,

@@ -16,11 +16,13 @@ use vltava_tools::{say, tool};
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
     let kind = options.kind;
     let is_json = options.given.has("json");
+    // Users, clients and addresses have quotas and credentials instead of settings.
     if kind.resource_type().is_none() {
         return users::describe(cluster, options).await;
     }
 
-    // Decide which entities to describe. Only brokers are asked which ones exist.
+    // Decide which entities to describe. With `--bootstrap-controller`, the existing ones are not
+    // listed: a name is then taken on trust, and no name means the default entity.
     let existing =
         if options.by_controller() { None } else { Some(list_entities(cluster, kind).await?) };
     let entities = match (&options.entity, existing) {
@@ -49,7 +51,8 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
     let shows_all = options.given.has("all");
     let mut described = Vec::new();
     for entity in entities {
-        // Without `--all`, show only what is set on the entity itself.
+        // Without `--all`, show only what is set on the entity itself: the settings whose source is
+        // the dynamic configuration of this kind of entity, or of its default.
         let source = if shows_all { None } else { kind.source(entity.is_empty()) };
         let mut configs = fetch_settings(cluster, options, &entity).await?;
         configs.retain(|config| source.is_none_or(|source| source == config.config_source));

@@ -129,8 +129,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     Ok(options)
 }
 
-/// Returns the entity types on the command line: first those of `--entity-type`, then those of the
-/// short options.
+/// Returns the entity types on the command line: first those of `--entity-type`, then those that
+/// the short options imply, such as `--topic NAME` or `--broker-defaults`. Also checks that the
+/// command line names a cluster.
 fn kinds(given: &Given) -> Result<Vec<Kind>, String> {
     let short: Vec<&str> = SHORT
         .iter()
@@ -203,6 +204,8 @@ fn check(options: &Options) -> Result<(), String> {
     }
 
     if given.has("describe") {
+        // Brokers have a default entity. So do users, clients and addresses, which have quotas
+        // instead of settings, and therefore no resource type.
         let has_default = kind.resource_type().is_none() || kind == Kind::Brokers;
         if !has_default && given.has("entity-default") {
             let kinds = kind.name();
@@ -221,8 +224,9 @@ fn check(options: &Options) -> Result<(), String> {
         (Kind::Users | Kind::Clients | Kind::Brokers | Kind::Ips, None) => {
             return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
-        // Of the entities with settings, only brokers have a default. Its settings have the source
-        // 3, `DYNAMIC_DEFAULT_BROKER_CONFIG`.
+        // Of the entities with settings, only brokers have a default, so all others need a name.
+        // The test for brokers is that their default's settings have the source 3,
+        // `DYNAMIC_DEFAULT_BROKER_CONFIG`.
         (kind, None | Some(""))
             if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
         {

@@ -53,6 +53,8 @@ pub(super) async fn alter(
 /// come in Kafka's order, so that the same error wins.
 fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Result<(), Exception> {
     let is_address = options.kind == Kind::Ips;
+    // The quotas of addresses differ from those of users and clients. A credential's key is the
+    // name of its mechanism, such as `SCRAM-SHA-256`.
     let is_quota = |key: &str| keys::names(is_address).any(|quota| quota == key);
     let is_scram = |key: &str| Mechanism::from_name(key).is_some();
     let added: Vec<&str> = added.iter().map(|(name, _)| name.as_str()).collect();
@@ -70,7 +72,8 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
         )));
     }
 
-    // Only a user on its own can have credentials.
+    // Only a user on its own can have credentials: not a client, and not a user together with a
+    // client.
     let with_client = options.kind == Kind::Clients || options.entities.len() == 2;
     let (what, whose) =
         if with_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
@@ -177,6 +180,7 @@ fn parse_credential(mechanism: Mechanism, text: &str) -> Result<(Mechanism, &str
     let name = mechanism.name();
     let parsed = match text.strip_prefix("iterations=") {
         Some(rest) => rest.split_once(",password="),
+        // Without `iterations=`, -1 stands for the default.
         None => text.strip_prefix("password=").map(|password| ("-1", password)),
     };
     let is_number = |text: &str| {
@@ -278,8 +282,8 @@ fn format_quota(entry: Quota) -> String {
     format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
 }
 
-/// Prints the SCRAM credentials of `user`, or of all users. With `--json` they are added to
-/// `described` instead.
+/// Prints the SCRAM credentials of `user`, or of all users. With `--json`, `described` is the list
+/// of JSON entries that the caller prints, and they are added to that instead.
 async fn describe_credentials(
     cluster: &mut Cluster,
     user: Option<&str>,
@@ -303,6 +307,8 @@ async fn describe_credentials(
                 say(&format!(
                     "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}\n"
                 ));
+                // Kafka's tool still exits with 0 after this. Under Vltava's own conventions the
+                // tool fails.
                 vltava_tools::output::note_soft_failure();
                 continue;
             }

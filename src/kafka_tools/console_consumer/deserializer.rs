@@ -61,6 +61,7 @@ impl Deserializer {
     }
 
     /// Appends the text of `bytes` to `out`. Fails with the same error as Kafka's deserializer.
+    /// `sized` checks that a number has exactly its size, and takes the class name for that error.
     pub(super) fn print(self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Exception> {
         let text = match self {
             Self::None => {

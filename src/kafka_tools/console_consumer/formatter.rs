@@ -66,7 +66,8 @@ pub(super) struct Formatter {
 }
 
 impl Formatter {
-    /// Creates a formatter from the `print.…`, separator and deserializer properties.
+    /// Creates a formatter from the `print.…`, separator and deserializer properties. JSON output,
+    /// decoding by schemas and a search are off: `with_schemas` and `searching` add them.
     pub(super) fn new(class: &str, properties: &Properties) -> Self {
         let flag = |name, default| property(properties, name).map_or(default, is_true);
         let text =
@@ -174,7 +175,8 @@ impl Formatter {
         outcome
     }
 
-    /// Appends the selected parts of a record, each followed by the separator, and ends the line.
+    /// Appends the parts of a record that the `print.…` properties select, separated by
+    /// `key.separator`, and ends the line. Appends nothing if no part is selected.
     fn print_parts(&self, message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), Exception> {
         // Writing to a `Vec` cannot fail, so the results of `write!` are ignored.
         let start = out.len();
@@ -197,6 +199,7 @@ impl Formatter {
             self.end_part(out);
         }
         if self.delivery {
+            // The delivery count exists only in a share group.
             let _ = match message.deliveries {
                 Some(count) => write!(out, "Delivery:{count}"),
                 None => write!(out, "Delivery:NOT_PRESENT"),
@@ -204,6 +207,8 @@ impl Formatter {
             self.end_part(out);
         }
         if self.epoch {
+            // Kafka's console consumer passes no leader epoch to its formatter, so it prints this
+            // too.
             out.extend_from_slice(b"Epoch:NOT_PRESENT");
             self.end_part(out);
         }

@@ -39,8 +39,9 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     let started = options::parse(&USAGE, args).and_then(|mut options| {
-        // Kafka's tool has no ranges, so a script that uses one does not depend on Kafka's exit
-        // codes.
+        // The tool normally imitates the messages and exit codes of Kafka's. But Kafka's has no
+        // options for a range, such as `--last`, so a command with one can use Vltava's own
+        // conventions.
         if options.range.is_some() {
             vltava_tools::convention::choose_ours();
         }
@@ -55,7 +56,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
     let (count, code) = tool::run(async {
         // A search for a key first reads only the partition to which Java's partitioner sends that
-        // key.
+        // key, unless an option asks for other partitions. `consume` returns the count and the exit
+        // code.
         let key = if options.trusts_partitioner { formatter.key() } else { None };
         match consume(&options, &formatter, key).await {
             // No record was printed, and there was no error: that partition has no match. Search
@@ -90,8 +92,9 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
 
-    // A range such as `--last 10` gives a window at whose end the tool stops. The default has no
-    // end.
+    // A range such as `--last 10` positions the consumer, and gives a `Window`, which lets only the
+    // records of the range through and tells when all have passed. The default window has no
+    // limits.
     let opened = match options.range {
         Some(range) => range.open(options.consumer.clone(), key).await,
         None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
@@ -114,7 +117,8 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     let is_done = |consumer: &mut Consumer| window.is_done(consumer);
     let (count, mut code) = print_all(&mut consumer, max, timeout, is_done, poll, print).await;
 
-    // A script that asks for a range must learn that a part of the range is missing.
+    // The loop ended before the end of the range, as after `--timeout-ms`. A script that asks for a
+    // range must learn that a part of it is missing.
     if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
         code = 1;
     }
@@ -122,9 +126,11 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     (count, code)
 }
 
-/// Calls `poll` and `print` in turn, until `max` records are printed, no record comes within
-/// `timeout`, `is_done` holds, or the user interrupts the tool. `print` adds to the count that it
-/// is given. Returns the number of printed records and the exit code.
+/// The main loop of a console consumer: calls `poll` and `print` in turn. Returns the number of
+/// printed records and the exit code. `print` adds to the count that it is given.
+///
+/// The loop ends when `max` records are printed, `is_done` holds, no record comes within `timeout`,
+/// there is an error, or a signal interrupts the tool.
 async fn print_all<C, R>(
     consumer: &mut C,
     max: u64,
@@ -149,6 +155,7 @@ async fn print_all<C, R>(
         };
         let records = match polled {
             Ok(Some(records)) => records,
+            // The timeout is reported like an error, but leaves the exit code at 0.
             Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
                 vltava_tools::output::begin_error(TERMINATING);
                 complain(&format!("{}\n", timed_out()));
@@ -166,8 +173,8 @@ async fn print_all<C, R>(
             printed = &mut printing => printed,
             signal = &mut interrupt => {
                 code = signal;
-                // If standard output is read quickly enough, the records are printed now and are not consumed again by
-                // the next run.
+                // Let the printing finish if that takes only a moment. The records then count as
+                // consumed, and the next run does not print them again.
                 let _ = tokio::time::timeout(LAST_WRITE, printing).await;
                 break;
             }
@@ -230,9 +237,12 @@ fn log_and_continue(thrown: &Exception, doing: &str) -> bool {
     true
 }
 
-/// Prints at most `max` records of a chunk while its partition stays assigned, marks them as
-/// consumed, and adds their number to `count`. With `skips_errors`, records that cannot be
+/// Prints at most `max` records of `chunk`, which has the fetched batches of one partition. Marks
+/// them as consumed, and adds their number to `count`. With `skips_errors`, records that cannot be
 /// deserialised are skipped.
+///
+/// Standard output may block for long, so the consumer keeps sending heartbeats meanwhile. Printing
+/// stops if a rebalance has taken the partition away.
 async fn print_chunk(
     consumer: &mut Consumer,
     chunk: &Chunk,
@@ -242,12 +252,14 @@ async fn print_chunk(
     skips_errors: bool,
     count: &mut u64,
 ) -> Result<(), End> {
-    // Fetch the schemas that the records need.
+    // Leave out the records that are outside of the window, and fetch the schemas that the others
+    // need.
     let part = window.part_of(chunk);
     let prepared = consumer.run_while_heartbeating(formatter.prepare(&part, max, skips_errors));
     prepared.await.map_err(End::Record)?;
 
-    // A record counts as consumed only once it is written, so the text is written in pieces.
+    // A record counts as consumed only once it is written. So format the records into several
+    // pieces of text, and move the position to `next` after each piece.
     let skip = |thrown: &Exception| skips_errors && log_and_continue(thrown, "skipping");
     let (pieces, outcome) = pieces::cut(&part, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {

@@ -42,6 +42,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     check(&given)?;
 
     let partition: Option<PartitionId> = given.number("partition")?;
+    // `start` is where `--offset` puts a single partition. `consumer` has the consumer's
+    // properties, from a file and from the command line, each of which has a new and an old option.
     let start = start(&given)?;
     let mut consumer = tool::properties_given(
         &given,
@@ -98,7 +100,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     // A negative limit means that there is none.
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
-    // These options ask for other partitions than the one to which a searched key belongs.
+    // A search for a key may begin with only the partition to which the partitioner sends that key,
+    // unless one of these options asks for other partitions.
     let widening_options = ["all-partitions", "partition", "include", "follow"];
     let trusts_partitioner = !widening_options.iter().any(|option| given.has(option));
     Ok(Options {

@@ -76,9 +76,14 @@ pub(super) enum Failure {
     Record(Exception),
 }
 
-/// Formats at most `max` records of a chunk, and cuts the text into pieces of growing size. After
-/// an error, only the pieces before it are returned. `skip` gets the error of a record that cannot
-/// be deserialised, and returns whether to continue.
+/// Formats at most `max` of the fetched records in `chunk`, and cuts the text into pieces. Each
+/// piece has the offsets of its records, and the offset at which to go on once it is written.
+///
+/// The first piece has one record, and the later ones grow. So a reader such as `head -1` leaves
+/// most records unconsumed, and a long run still needs few writes.
+///
+/// `skip` gets the error of a record that cannot be deserialised, and returns whether to go on.
+/// After any other error, the pieces up to that record are returned together with the error.
 pub(super) fn cut(
     chunk: &impl Source,
     formatter: &Formatter,
@@ -89,13 +94,14 @@ pub(super) fn cut(
     let mut piece = Piece::default();
     let mut count = 0;
     let mut failed = None;
-    // The first piece has a single record.
+    // A piece ends once it has this many bytes, so the first ends after one record.
     let mut piece_bytes = 1;
     let outcome = chunk.for_each_record(|header, record, deliveries| {
         let topic = chunk.place().topic.as_str();
         let partition = chunk.place().partition;
         let timestamp_type = header.timestamp_type();
         let message = Message { topic, partition, timestamp_type, deliveries, record: *record };
+        // Pass over a record that does not match the user's search.
         if !formatter.wants(&message) {
             return ControlFlow::Continue(());
         }
@@ -123,7 +129,8 @@ pub(super) fn cut(
         (Err(error), None) => Err(Failure::Chunk(error)),
         (Ok(next), None) => Ok(next),
     };
-    // The chunk may end with records that are not printed, such as control records.
+    // Add the last piece. After a success it is added even if it is empty, because its `next` moves
+    // the position past records at the chunk's end that are not printed, such as control records.
     let next = outcome.as_ref().map_or(piece.next, |next| *next);
     if outcome.is_ok() || !piece.records.is_empty() {
         pieces.push(Piece { next, ..piece });

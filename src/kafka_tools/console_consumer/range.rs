@@ -47,7 +47,9 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// Reads the range from the command line. Returns `None` if no option asks for a range.
+    /// Reads the range from the command line. Returns `None` if no option asks for a range. A
+    /// search for records counts as a range too. `has_group` says that the user has named a
+    /// consumer group.
     pub(super) fn parse(given: &Given, has_group: bool) -> Result<Option<Self>, Stop> {
         given.exclude("last", &["since", "until", "offset", "from-beginning"])?;
         given.exclude("since", &["offset", "from-beginning"])?;
@@ -88,13 +90,20 @@ impl Range {
             last: given.value("last")?.map(count).transpose()?,
             since,
             until,
+            // A search stops at the present end of the partitions, unless `--until` gives it an
+            // end.
             exits_at_end: given.has("exit-at-end") || (searches && !given.has("until")),
             follows: given.has("follow"),
         }))
     }
 
-    /// Returns a consumer at the start of the range, and the window that ends the range. With a
-    /// `key`, the consumer reads only the partition that Java's producers choose for that key.
+    /// Returns a consumer at the start of the range, and the `Window` that filters its records and
+    /// tells when the range is over. With a `key`, the consumer reads only the partition that
+    /// Java's producers choose for that key.
+    ///
+    /// A consumer in a group that commits its offsets joins the group as usual, and only gets an
+    /// end. Any other consumer is assigned its partitions here, and is moved to the start of the
+    /// range in each.
     pub(super) async fn open(
         self,
         mut settings: Settings,
@@ -124,6 +133,8 @@ impl Range {
         let window = Window {
             since: self.since,
             until: self.until,
+            // Timestamps need not be in order. With `--exit-at-end`, a record from `--until` on is
+            // only left out. Otherwise it ends its partition.
             stops_at_until: !self.exits_at_end,
             ends: window_ends,
             is_in_group: settings.group.is_some() && settings.auto_commit,
@@ -133,7 +144,8 @@ impl Range {
             return Ok((Consumer::new(settings), window));
         }
 
-        // Find the offset at which each partition starts.
+        // Find the offset at which each partition starts: by `--since`, by `--offset`, or else by
+        // `auto.offset.reset`, of which `Younger` is the form `by_duration`.
         let mut starts = match (self.since, &settings.subject) {
             (Some(since), _) => list_offsets(since).await?,
             (None, Subject::Partition(_, _, Start::Time(time))) => list_offsets(*time).await?,
@@ -148,7 +160,8 @@ impl Range {
                 _ => firsts.clone(),
             },
         };
-        // A group that commits nothing need not be joined.
+        // A group that commits nothing need not be joined. Its committed offsets only replace the
+        // starts.
         if let Some(group) = settings.group.take() {
             let committed = offsets::committed(&mut cluster, &group, Some(&to_read)).await?;
             starts
@@ -161,7 +174,8 @@ impl Range {
         }
 
         settings.subject = Subject::Partitions(to_read);
-        // Without a group nothing is committed, and the consumer notes each move of a position for the window.
+        // There is no group any more, so this commits nothing. It makes the consumer record each
+        // move of a position, from which the window learns that a partition has reached its end.
         settings.auto_commit = true;
         settings.reset = Some(Reset::Earliest);
         // `--last` reads backwards to find the newest records. A partition with none of them starts at its end.
@@ -183,6 +197,7 @@ async fn partitions(
     cluster: &mut Cluster,
     settings: &Settings,
 ) -> Result<Vec<TopicPartition>, Exception> {
+    // `topic` is a name, or the pattern of `--include`, which `list` then matches.
     let (topic, partition, list) = match &settings.subject {
         Subject::Include(text) => (text, None, Some(IncludeList::new(text)?)),
         Subject::Partition(topic, partition, _) => (topic, Some(*partition), None),
@@ -262,14 +277,18 @@ async fn seek(consumer: &mut Consumer, starts: &Offsets) -> Result<(), Exception
     Ok(())
 }
 
-/// Finds the last `count` records of each partition between `firsts` and `ends`, by reading
-/// backwards in growing steps.
+/// Finds the timestamps and offsets of the last `count` records of each partition (its `Tail`),
+/// between the offsets `firsts` and `ends`.
+///
+/// The last `count` offsets may hold fewer records, because of compaction and transactions. So this
+/// reads backwards in growing steps, until it has enough records or reaches the partition's start.
 async fn read_tails(
     mut settings: Settings,
     firsts: &Offsets,
     ends: &Offsets,
     count: usize,
 ) -> Result<BTreeMap<TopicPartition, Tail>, Exception> {
+    // A fetch that waits at the end of a partition would delay the next step.
     settings.max_wait_ms = STEP_WAIT_MS;
     let mut consumer = Consumer::new(settings);
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
@@ -316,6 +335,8 @@ async fn read_window(
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
     let mut last_chunk_at = std::time::Instant::now();
     while !window.is_done(consumer) {
+        // `poll` returns `None` at short intervals, because a position can advance without a
+        // record.
         let Some(chunk) = window.poll(consumer, None).await? else {
             if last_chunk_at.elapsed() > SILENCE {
                 return Err(Exception::plain(

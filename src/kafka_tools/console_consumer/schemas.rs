@@ -39,8 +39,11 @@ fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a 
 }
 
 impl Decoding {
-    /// Creates a decoder, or returns `None` if no printed key or value has a schema. The configured
-    /// deserializer decides whether a part has one; without a deserializer, `has_schemas` does.
+    /// Creates a decoder, or returns `None` if neither the printed keys nor the printed values have
+    /// a schema.
+    ///
+    /// Keys and values are decided separately: by `key.deserializer` or `value.deserializer` if
+    /// that is set, which must then be one for schemas, and otherwise by `has_schemas`.
     pub(super) fn new(
         has_schemas: bool,
         prints_key: bool,
@@ -53,7 +56,8 @@ impl Decoding {
             let name = format!("{}.deserializer", part.name());
             if is_printed && property(properties, &name).map_or(has_schemas, is_deserializer) {
                 parts.push(part);
-                // A deserializer's properties are prefixed with its name.
+                // Properties such as `value.deserializer.schema.registry.url` are meant for the
+                // registry too. Add them without their prefix.
                 registry_properties.extend(properties.iter().filter_map(|(given, value)| {
                     Some((given.strip_prefix(&name)?.strip_prefix('.')?.to_owned(), value.clone()))
                 }));
@@ -77,12 +81,16 @@ impl Decoding {
         self.parts.contains(&part)
     }
 
-    /// Fetches the schemas that the first `max` records need. Stops at the first schema that is
-    /// missing or invalid, unless `skips` is set.
+    /// Fetches from the registry the schemas that the first `max` records need, so that printing
+    /// them need not wait.
+    ///
+    /// A missing or invalid schema is no error here: printing reports it at its record. Printing
+    /// will end there, so the fetching stops too, unless `skips` says that such records are
+    /// skipped.
     ///
     /// A registry that fails or refuses the user is an error: the records are valid, and must not
     /// be skipped. `is_guess` means that the records need not have a schema, so that their bytes
-    /// may only look like an id.
+    /// may only look like an id. A refusal for such an id is ignored too.
     pub(super) async fn prepare(
         &self,
         records: &impl Source,
@@ -90,7 +98,8 @@ impl Decoding {
         skips: bool,
         is_guess: bool,
     ) -> Result<(), Exception> {
-        // Collect the distinct schema ids first, since fetching cannot wait within the callback.
+        // Collect the distinct schema ids first, because the callback cannot `await`. An id is in a
+        // header, or else at the start of the key or value.
         let mut ids = Vec::new();
         let mut seen = HashSet::new();
         // A damaged chunk is reported later, when it is printed.
@@ -106,6 +115,7 @@ impl Decoding {
 
         // The cache is taken out of its `RefCell`, so that no borrow is held across an `await`.
         let mut readers = self.readers.take();
+        // Ask again for the schemas that were missing earlier.
         readers.forget_failures();
         for (part, id) in ids {
             match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
@@ -134,8 +144,8 @@ impl Decoding {
         Some((decoded, matches!(indexes[..], [] | [0])))
     }
 
-    /// Appends a record's key or value as JSON, and then its schema id if ids are printed. `null`
-    /// is printed in place of both if the key or value is null.
+    /// Appends a record's key or value as JSON, and then its schema id if ids are printed. If the
+    /// key or value is null, the text `null` (`null.literal`) is printed in place of both.
     pub(super) fn print(
         &self,
         message: &Message<'_>,
@@ -143,6 +153,7 @@ impl Decoding {
         null: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), Exception> {
+        // Decode with the schemas that `prepare` has fetched, to the format's own JSON encoding.
         let decode = |(header, data)| {
             self.readers.borrow().decode((message.topic, part), header, data, Style::Exact)
         };

@@ -31,6 +31,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Reads the search from the command line. Returns `None` if no option asks for a search.
+    /// `formatting` has the formatter's properties, which may name a schema registry.
     pub(super) fn parse(given: &Given, formatting: &Properties) -> Result<Option<Self>, Stop> {
         if !OPTIONS.iter().any(|name| given.has(name)) {
             return Ok(None);

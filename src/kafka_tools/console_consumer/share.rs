@@ -58,6 +58,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
     if given.has("reject") && given.has("release") {
         return wrong("--reject and --release exclude each other.");
     }
+    // Some options have an old name and a new one.
     for (old, new) in REPLACED {
         if given.has(old) && given.has(new) {
             return wrong(&format!("Options --{old} and --{new} cannot be specified together."));
@@ -82,6 +83,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         set("client.id", "console-share-consumer");
     }
 
+    // How each printed record is acknowledged.
     let kind = if given.has("reject") {
         AcknowledgeType::Reject
     } else if given.has("release") {
@@ -128,7 +130,11 @@ async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     (count, code)
 }
 
-/// Prints records and acknowledges them after each write, until the record limit is reached.
+/// Prints the acquired records, until `count` reaches `--max-messages`.
+///
+/// The text is written in pieces, and the records of a piece are acknowledged only once it is
+/// written. With `--reject-message-on-error`, a record that cannot be deserialised is rejected, and
+/// otherwise it ends the tool.
 async fn print(
     consumer: &mut ShareConsumer,
     polled: &[Acquired],
@@ -141,6 +147,7 @@ async fn print(
             break;
         }
         let remaining = options.max_messages - *count;
+        // Fetch the schemas that the records need.
         let prepared = options.formatter.prepare(acquired, remaining, options.rejects_errors);
         consumer.run_while_heartbeating(prepared).await.map_err(End::Record)?;
 

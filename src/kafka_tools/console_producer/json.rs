@@ -128,8 +128,8 @@ impl JsonReader {
             let value = plain("value", header.value, header.value_base64)?;
             headers.push((key.ok_or("a header needs a key")?, value));
         }
-        // A broker marks a record from which it has removed fields for a reader without the right
-        // to them.
+        // If a reader lacks the right to some fields, the broker removes them and marks the record
+        // with this header. Sending such a record on would silently lose data.
         if !self.allows_masked && headers.iter().any(|(key, _)| key == MASKED.as_bytes()) {
             let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
             return Err(why.to_owned());
@@ -137,11 +137,12 @@ impl JsonReader {
 
         let timestamp = match fields.timestamp {
             _ if !self.keeps_timestamps => None,
-            // These values are seconds of our time. As milliseconds they would lie in January 1970,
-            // and retention would delete the record at once.
+            // This is the range of present-day times in seconds. As milliseconds they would lie in
+            // January 1970, and retention would delete the record at once.
             Some(time @ 1_000_000_000..10_000_000_000) => {
                 return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
             }
+            // -1 means that the record has no timestamp.
             Some(time @ -1..) => Some(time),
             _ => {
                 return Err("--keep-timestamps needs a timestamp in milliseconds since 1970".into());
@@ -165,8 +166,13 @@ impl JsonReader {
         Ok(Read { timestamp, key, value, headers })
     }
 
-    /// Returns the bytes of a key or a value. If they get a schema id as a prefix, any header with
-    /// a schema id for this part is removed from `headers`.
+    /// Returns the bytes of a key or a value, which the line gives as JSON, as base64, or as both:
+    ///
+    /// 1. Both, with a schema id: the base64 bytes, after a check that they match the JSON.
+    /// 2. JSON with a named schema: encoded by that schema. The id becomes a prefix, and any header
+    ///    with a schema id for this part is removed from `headers`.
+    /// 3. A JSON object or array otherwise: encoded by the topic's latest schema, if there is one.
+    /// 4. Anything else: the text of a string, other JSON as written, or the base64 bytes.
     async fn encode(
         &mut self,
         part: Part,
@@ -192,13 +198,16 @@ impl JsonReader {
             }
             // A schema is named, so the JSON is encoded by it.
             (Some(json), None) if has_schema && json.get() != "null" => {
+                // A Protobuf schema may define several messages. The line only says that the record
+                // was not the first one, so the user must tell which it is.
                 let message = format!("{name}.schema.full.name");
                 if is_other_message && property(&self.properties, &message).is_none() {
                     return Err(format!(
                         "name the Protobuf message in the reader property {message}"
                     ));
                 }
-                // The id is written as a prefix, and readers would prefer the header.
+                // The id is written as a prefix. An old id in a header must go, because readers
+                // prefer it.
                 headers.retain(|(key, _)| key != part.header());
                 let encoded = self.writer(part, schema_id).await?.encode(json.get().as_bytes());
                 encoded.map(Some).map_err(|why| format!("the {name} cannot be encoded: {why}"))
@@ -221,6 +230,9 @@ impl JsonReader {
 
     /// Checks that `bytes` still decode to the `json` beside them. Somebody may have edited the
     /// JSON, and the schema id in the bytes may mean another schema in this registry.
+    ///
+    /// `header` is the value of the record's header with the schema id, if the id is not in the
+    /// bytes.
     async fn check_bytes_match_json(
         &mut self,
         part: Part,
@@ -276,8 +288,8 @@ impl JsonReader {
         Ok(self.latest.get(&part).and_then(Option::as_ref))
     }
 
-    /// Returns the writer for the schema `id`, or without an id for the schema that the reader
-    /// properties describe.
+    /// Returns the encoder for the schema `id` from a line, or without an id for the schema that
+    /// the reader properties describe. Encoders are cached, so the registry is asked once for each.
     async fn writer(&mut self, part: Part, id: Option<Value>) -> Result<&Writer, String> {
         let name = part.name();
         let id = match id {

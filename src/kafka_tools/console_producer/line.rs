@@ -122,7 +122,8 @@ impl LineReader {
         if self.is_null(bytes) { None } else { Some(bytes) }
     }
 
-    /// Splits the headers of the line `number` into their names and values.
+    /// Splits `text`, the headers of the input line `number`, into names and values. A value that
+    /// equals `null.marker` becomes null.
     fn parse_header_list<'a>(
         &self,
         text: &'a [u8],

@@ -59,8 +59,9 @@ fn start(format: Option<Format>, args: &[String]) -> i32 {
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
     let json = if options.is_json { Some(JsonReader::new(&options)?) } else { None };
-    // With a schema format, the keys and values of lines are JSON to be encoded. A reader of JSON
-    // lines does that by itself.
+    // With a schema format such as Avro, the key and the value in each line are JSON, which
+    // `encoding` encodes by their schemas. With `--json`, the whole line is JSON, and its reader
+    // does the encoding.
     let encoding = match options.format {
         Some(format) if json.is_none() => {
             Some(Encoding::new(format, &options.topic, &options.reader).await?)
@@ -96,6 +97,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
         () = sending.producer.flush() => {}
         signal = tool::interrupted() => outcome = Ok(signal),
     }
+    // Print the errors of the last records, and count them in `failures`.
     sending.report();
 
     match outcome {
@@ -148,7 +150,9 @@ impl Sending {
         }
     }
 
-    /// Sends a block of input lines. An error ends the tool, and the remaining lines are not sent.
+    /// Sends each line of a block of input as a record. A line is either one JSON object
+    /// (`--json`), or is split at separators into headers, key and value. An error ends the tool,
+    /// and the remaining lines are not sent.
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
             self.line_number += 1;
@@ -157,8 +161,8 @@ impl Sending {
                 continue;
             }
 
-            // With a schema the input is JSON, in which empty lines and a byte order mark mean
-            // nothing.
+            // With a schema, keys and values are JSON. Refuse an input in UTF-16, and ignore empty
+            // lines and a byte order mark.
             if self.line_number == 1 && self.encoding.is_some() {
                 schemas::check_start(text)?;
             }

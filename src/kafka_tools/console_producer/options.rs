@@ -73,8 +73,9 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
     let reader =
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
 
-    // Later properties override earlier ones. The tool's defaults fill the gaps, and its options
-    // win.
+    // Later properties override earlier ones. The tool's defaults fill the gaps in the user's
+    // properties, and its options win over both. `OPTIONS` has the numeric ones, each with its
+    // setting.
     let defaults: Vec<_> =
         DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));
@@ -99,6 +100,7 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
     let sync = given.has("sync");
     let format =
         given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")).or(format);
+    // Add the settings for the schema registry to the reader's properties.
     let reader = registry_choice::complete(given, &producer, reader, format.is_some())?;
     let mut settings = Settings::new(&producer)?;
     settings.writing.send_now = sync;

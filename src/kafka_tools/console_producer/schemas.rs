@@ -37,6 +37,8 @@ impl Encoding {
         let wanted = |part| SchemaProperties { format, topic, part, properties };
 
         // `key.serializer` can make the keys plain texts, or numbers of 2, 4 or 8 bytes.
+        // Confluent's serializers for schemas have names that begin with `Kafka`. With one of those
+        // or with none, keys have a schema if the lines have keys at all.
         let serializer = property(properties, "key.serializer");
         let keys = match serializer.and_then(|class| class.trim().rsplit('.').next()) {
             Some("StringSerializer") => Keys::Text,
@@ -163,8 +165,12 @@ impl SchemaProperties<'_> {
         Ok(Some(described))
     }
 
-    /// Returns the writer for the schema that the properties select, and registers the schema
-    /// unless they forbid that. Without an id or a schema, the subject's latest version is used.
+    /// Returns the encoder for the schema that the properties select, for keys or for values.
+    ///
+    /// The schema is named by `schema.id`, or is given as text, or else is the subject's latest
+    /// version. As with Confluent's serializers, a named or given schema is registered under the
+    /// subject unless `auto.register.schemas=false`. Only then does `use.latest.version=true` take
+    /// precedence.
     pub(super) async fn writer(&self, catalog: &Catalog<Registry>) -> Result<Writer, Exception> {
         if self
             .get("schema.id.serializer")
@@ -192,7 +198,8 @@ impl SchemaProperties<'_> {
             .transpose()
             .map_err(|_| self.wrong("schema.id", "must be a number"))?;
 
-        // The version -1 is the latest.
+        // `described` is the schema that the properties give as text, in the JSON of the registry's
+        // API. The version -1 is the latest.
         let choice = match (id, self.described()?) {
             _ if !registers && is_true(self.properties, "use.latest.version") => {
                 Choice::Version(-1)
@@ -213,6 +220,8 @@ impl SchemaProperties<'_> {
             (None, None) => Choice::Version(-1),
         };
 
+        // `naming` says how the subject is named. `message` selects one message of a Protobuf
+        // schema.
         let naming = self.naming()?;
         let message = self.get("schema.full.name");
         catalog.writer((self.topic, self.part), &naming, &choice, message).await.map_err(failed)

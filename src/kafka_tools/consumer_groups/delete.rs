@@ -69,7 +69,9 @@ pub(crate) async fn delete_group_offsets(
     }
 
     let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };
-    // Retry only retriable errors of the whole request; other errors are printed with their partitions.
+    // `ask_coordinator` retries by the error code that this closure returns, where 0 means no
+    // error. So only retriable errors of the whole request count. Others are printed with their
+    // partitions.
     let retriable = |answer: &OffsetDeleteResponse| {
         let code = ErrorCode::from_code(answer.error_code).filter(|code| code.is_retriable());
         code.map_or(0, ErrorCode::code)
@@ -120,6 +122,8 @@ pub(crate) async fn delete_group_offsets(
         .fixed("STATUS", 15, |(.., code)| status(*code));
     say(&format!("\n{}", table.tight().text()));
 
+    // After a failed partition, Kafka's tool still exits with 0. Under Vltava's own conventions the
+    // tool fails. If anything was deleted, say so on standard error, with the cluster's name.
     if rows.iter().any(|(.., code)| *code != 0) {
         vltava_tools::output::note_soft_failure();
     }

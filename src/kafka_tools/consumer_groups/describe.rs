@@ -19,6 +19,7 @@ use vltava_tools::tool::{joined, say_json};
 use vltava_tools::{complain, say};
 
 /// Prints the selected groups, in the view that the options ask for. The default is their offsets.
+/// If a group is not stable, a note about its state comes first.
 pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let verbose = given.has("verbose");
     let mut groups = Vec::new();
@@ -43,6 +44,9 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
             print_state_note(group);
             format_state(group, verbose)
         } else {
+            // A row for each partition that is assigned or has a committed offset. A partition
+            // whose leader does not answer at once gets no end offset, so that it does not hold up
+            // the rest.
             let committed = committed(cluster, &group.name, None).await?;
             let rows = partition_rows(group, &committed);
             let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
@@ -57,6 +61,8 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(),
 
 /// Returns a group's state, members and offsets as JSON.
 async fn group_json(cluster: &mut Cluster, group: &Group) -> Result<Value, Failure> {
+    // A row for each partition that is assigned or has a committed offset. The end offset and the
+    // lag are null if the partition's leader does not answer.
     let committed = committed(cluster, &group.name, None).await?;
     let rows = partition_rows(group, &committed);
     let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
@@ -149,6 +155,8 @@ fn format_offsets(
     let epoch = |row: &Row<'_>| {
         row.committed.map(|committed| committed.leader_epoch).filter(|epoch| *epoch >= 0)
     };
+    // A `fit` column is as wide as its values need, and a `fixed` one has the width of Kafka's
+    // tool.
     let table = Table::new(rows)
         .fit("GROUP", |_| &group.name)
         .fit("TOPIC", |row| &row.place.topic)

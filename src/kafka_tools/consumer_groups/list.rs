@@ -24,6 +24,8 @@ const TYPES: [&str; 2] = ["Classic", "Consumer"];
 
 /// Prints the names of the groups that pass the filters, with the columns that the options add.
 pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
+    // The values to filter by, if the option has any. The second and third texts are Kafka's words
+    // for the error about an unknown value.
     let states = filter(given, "state", "state", "states", &STATES)?;
     let types = filter(given, "type", "types", "types", &TYPES)?;
     let mut groups = list_groups(cluster).await?;

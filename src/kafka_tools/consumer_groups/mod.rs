@@ -40,7 +40,9 @@ pub(crate) fn run(args: &[String]) -> i32 {
     });
     match done {
         Ok(()) => 0,
-        // Errors must not be mixed into JSON, so they are reported as in any other tool.
+        // Kafka's tool reports errors in a way of its own, and exits with 0 after some (`Thrown`).
+        // They must not be mixed into JSON, so with `--json` they are reported as in any other
+        // tool.
         Err(Failure::Thrown(thrown) | Failure::Fatal(thrown)) if given.has("json") => {
             thrown.report()
         }

@@ -24,6 +24,7 @@ const NOTHING_DONE: &str = "WARN: This is only a plan. Add --execute to store th
 /// Parses and checks a command line. Returns the name of its action, and its options.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Given), Stop> {
     let given = usage.parse_some(args)?;
+    // Refuse the options that belong to an action which is not given.
     check_available(&given)?;
     let has = |action: &str| given.has(action);
     // `--validate-regex` on its own needs no cluster.
@@ -50,6 +51,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<(&'static str, Giv
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("all-groups", &["delete-offsets", "list"])?;
     given.exclude("topic", &["describe", "delete", "list"])?;
+    // Exactly one action must be given. The text lists them all for the error.
     Ok((given.action(&ACTIONS, &format!("--{}", ACTIONS.join(", --")))?, given))
 }
 

@@ -34,8 +34,9 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
         .filter(|line| line.chars().any(|letter| letter != ',' && !letter.is_whitespace()))
         .collect();
 
-    // Detect another separator than the comma. No topic name has these characters, and a line with
-    // a group always has a comma.
+    // Refuse a file with another separator than the comma, whose lines would each be read as one
+    // topic name. No topic name has these characters. A group's may, but a line with a group has a
+    // comma.
     if let Some(line) = lines
         .iter()
         .find(|line| !line.contains(',') && line.trim().contains([';', '\t', '|', ' ', ':']))
@@ -45,7 +46,8 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
         )));
     }
 
-    // There is no header, so the file has a group column if its first line cannot be read without.
+    // The file has no header. It has a group column if its first line cannot be read without one,
+    // or if the command line does not name exactly one group.
     let mismatch = lines.first().and_then(|first| parse_line(first, false).err());
     let has_group = mismatch.is_some() || groups.len() != 1;
 
@@ -122,6 +124,7 @@ fn split_cells(line: &str) -> Result<Vec<Cell>, Exception> {
     let mut cells = Vec::new();
     let mut rest = Some(line);
     while let Some(cell) = rest {
+        // Where this value begins in the line, counted from 1, for error messages.
         let column = line.chars().count() - cell.chars().count() + 1;
         // A value without quotes ends at the next comma.
         let Some(mut quoted) = cell.trim_start().strip_prefix('"') else {

@@ -51,6 +51,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             _ => {}
         }
 
+        // The new offsets come from the file, clamped to each partition's range, or else from the
+        // options.
         let offsets = match &file {
             Some(file) => match file.get(group) {
                 Some(wanted) => within_range(cluster, wanted.clone()).await?,
@@ -77,11 +79,13 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
 
     if given.has("execute") {
         for (group, offsets) in planned.iter().filter(|(_, offsets)| !offsets.is_empty()) {
+            // The default committer is no member of the group.
             commit(cluster, group, &Committer::default(), offsets).await?;
         }
     }
 
     let text = if given.has("export") {
+        // The lines need a group column unless the command line names exactly one group.
         let names_groups = given.values("group").len() != 1;
         exported(&planned, names_groups)
     } else {
@@ -96,8 +100,9 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
-/// Returns the offsets that the options choose for `partitions`. `current` holds the group's
-/// committed offsets.
+/// Returns the new offsets for `partitions`, by the one option that says where to go, such as
+/// `--to-earliest` or `--shift-by`. `current` holds the group's committed offsets. An offset
+/// outside of a partition's log is clamped to it (`within_range`).
 pub(crate) async fn plan(
     cluster: &mut Cluster,
     given: &Given,

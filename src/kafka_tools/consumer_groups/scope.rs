@@ -168,6 +168,8 @@ pub(crate) async fn offsets_at(
     let mut pause = Pause::until(cluster.deadline());
 
     while !pending.is_empty() {
+        // A missing topic is a retriable error for ListOffsets, so fail for it here instead of
+        // waiting.
         check_topics(cluster, partitions).await?;
         let read_uncommitted = 0;
         let listed = match list_offsets(cluster, &pending, read_uncommitted).await {
@@ -186,6 +188,7 @@ pub(crate) async fn offsets_at(
             }
         }
 
+        // `again` waits before the next round, and returns false once the deadline has passed.
         if !pending.is_empty() && !pause.again().await {
             return Err(call_timed_out(cluster));
         }

@@ -110,12 +110,14 @@ impl Dump<'_> {
     /// Prints the batches of a segment or a snapshot, and their records if the options ask for them.
     pub(super) fn log(&mut self, file: &Path) -> Result<(), Failure> {
         let max_bytes = number("max-bytes", self.options.max_bytes.as_deref(), i32::MAX)?;
+        // The command line names a decoder class that is not one of Kafka's own.
         if let Some(class) = self.options.foreign_class.as_ref() {
             let message = format!("There is no decoder {class}: no Java class is loaded.");
             return Err(exception(message));
         }
         self.print_heading(file)?;
         let log = LogFile::open(file, u64::try_from(max_bytes).unwrap_or(0))?;
+        // The keys for an encrypted log, if the options name the master keys.
         let keys = self.keys(file)?;
 
         let mut position = 0;
@@ -202,6 +204,7 @@ impl Dump<'_> {
         for record in payload.records() {
             let record = record.map_err(failure)?;
             if record.offset != last_offset.wrapping_add(1) {
+                // Only note the gap. All are reported together at the end.
                 complain(&mut self.complaints.gaps, file, (*last_offset, record.offset));
             }
             *last_offset = record.offset;
@@ -252,7 +255,8 @@ pub(super) fn optional(value: Option<i64>) -> String {
 
 /// Formats the header of the batch at `position` as Kafka's tool does.
 fn describe(batch: &Batch<'_>, position: u64) -> Result<String, Failure> {
-    // These two values are Vltava's own: the records are encrypted, or lie in object storage.
+    // In place of a codec there may be two values that are Vltava's own: the records are encrypted,
+    // or the batch is a reference to records in object storage.
     let header = batch.header();
     let codec = if is_encrypted(header) {
         "encrypted"

@@ -98,7 +98,8 @@ fn metadata(value: Option<&[u8]>) -> Result<String, String> {
 /// Orders the fields of `json`, a record of the type `message`, as Kafka's tool prints them. Tagged
 /// fields are decoded last, but Kafka prints them where its schema declares them.
 fn reorder_tagged_fields(message: &str, json: Value) -> Value {
-    // Each field to move, and the candidates for the field before it, some of which may be absent.
+    // Each field to move, with the field that it must follow. If several are listed, the first that
+    // is present counts. If none is, the field goes to the end.
     let moved: &[(&str, &[&str])] = match message {
         "PartitionRecord" => &[("leaderRecoveryState", &["leader"])],
         "PartitionChangeRecord" => {
@@ -150,8 +151,11 @@ fn version_of(value: &Bytes) -> Result<i16, DecodeError> {
 /// Decodes the bytes of a key, and the bytes of a value with its version.
 type Decode = fn(Bytes, Option<(Bytes, i16)>) -> Result<Decoded, DecodeError>;
 
-/// Formats the key and the value of a coordinator's record. If the record cannot be decoded, the
-/// reason is returned in place of the key.
+/// Formats the key and the value of a record in a coordinator's topic, such as
+/// `__consumer_offsets`. `decode` is that coordinator's decoder, which returns the type of the key,
+/// and key and value as JSON.
+///
+/// If the record cannot be decoded, the reason is returned in place of the key.
 fn coordinator(record: &Record<'_>, decode: Decode) -> Result<Printed, Failure> {
     let offset = record.offset;
     let Some(key) = record.key else {

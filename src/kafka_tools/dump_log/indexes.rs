@@ -52,7 +52,9 @@ impl OffsetIndex {
 }
 
 impl Dump<'_> {
-    /// Prints an offset index, and compares it with its segment.
+    /// Prints an offset index, and compares it with its segment. Mismatches are only noted
+    /// (`complain`), and are printed when all files are done. With `--index-sanity-check`, only
+    /// that check is made.
     pub(super) fn offset_index(&mut self, file: &Path) -> Result<(), Failure> {
         let limit = number("max-message-size", self.options.max_message_size.as_deref(), 5 << 20)?;
         let base = base_offset(file)?;
@@ -73,11 +75,13 @@ impl Dump<'_> {
 
         for (number, entry) in entries.enumerate() {
             let (offset, position) = index.entry(entry);
+            // An index is preallocated with zeros, which read as the segment's base offset.
             if offset == base && number > 0 {
                 return Ok(()); // The remaining entries are preallocated space, left behind by a crash.
             }
 
-            // The batch at the entry's position must end with the entry's offset.
+            // The batch at the entry's position must end with the entry's offset. Read it within
+            // the limit of `--max-message-size`.
             log.slice(position, u64::try_from(limit).unwrap_or(0))?;
             let bytes = log.read(position)?.ok_or_else(|| {
                 Failure::Exception("The index points behind the last batch.".to_owned())
@@ -93,7 +97,8 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Prints a time index, and compares it with its segment.
+    /// Prints a time index, and compares it with its segment. The segment's offset index tells
+    /// where to look for each entry's batch. With `--index-sanity-check`, only that check is made.
     pub(super) fn time_index(&mut self, file: &Path) -> Result<(), Failure> {
         let base = base_offset(file)?;
         let log_path = sibling(file, "log");
@@ -111,6 +116,7 @@ impl Dump<'_> {
         let mut previous_timestamp = -1;
         for (number, entry) in bytes.chunks_exact(TIME_ENTRY).enumerate() {
             let (timestamp, offset) = time_entry(base, entry);
+            // An index is preallocated with zeros, which read as the segment's base offset.
             if offset == base && number > 0 {
                 return Ok(()); // The remaining entries are preallocated space.
             }
@@ -130,9 +136,11 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Checks an entry of a time index, and notes any mismatch. A batch at or after `position` must
-    /// end with `offset` and have `timestamp` as its latest, which must exceed
-    /// `previous_timestamp`.
+    /// Checks the entry (`timestamp`, `offset`) of a time index, and notes any mismatch for the
+    /// report at the end.
+    ///
+    /// The log must have a batch, at or after `position`, that ends with `offset`. Its latest
+    /// timestamp must be `timestamp`, which in turn must exceed that of the previous entry.
     fn check_time_entry(
         &mut self,
         file: &Path,
@@ -155,7 +163,8 @@ impl Dump<'_> {
                 return Ok(());
             }
 
-            // The records of an encrypted batch or a reference cannot be read here.
+            // Find the latest timestamp in the records themselves. If they are encrypted, or lie in
+            // object storage (a "reference"), they cannot be read here, so trust the header.
             let mut max_timestamp = -1;
             if is_encrypted(candidate.header()) || is_reference(candidate.header()) {
                 max_timestamp = candidate.header().max_timestamp;

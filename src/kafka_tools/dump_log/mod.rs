@@ -54,6 +54,7 @@ fn run_with(args: &[String], out: &mut dyn Write, err: &mut dyn Write) -> i32 {
     let _ = dump.out.flush();
     match outcome {
         Ok(()) => 0,
+        // The reader of the output is gone, so there is nobody to tell.
         Err(Failure::Output) => 1,
         Err(Failure::Exception(exception)) => {
             let _ = writeln!(dump.err, "{exception}");
@@ -139,11 +140,14 @@ impl Dump<'_> {
         self.print_complaints()
     }
 
-    /// Prints the mismatches that were found, on standard error.
+    /// Prints on standard error the mismatches that were noted while the files were dumped, by kind
+    /// and by file, in the words of Kafka's tool.
     fn print_complaints(&mut self) -> Result<(), Failure> {
         let err = &mut self.err;
         for (file, pairs) in &mut self.complaints.index {
             writeln!(err, "Mismatches in :{file}")?;
+            // Sort by the index's offset, and keep one pair for each. They are printed in
+            // descending order.
             keep_last_pairs(pairs);
             for (index, log) in pairs.iter().rev() {
                 writeln!(err, "  Index offset: {index}, log offset: {log}")?;

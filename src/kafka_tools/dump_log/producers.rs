@@ -76,6 +76,8 @@ fn describe(mut entry: &[u8]) -> String {
     );
     // A producer without a last batch has the last offset -1.
     if last_offset >= 0 {
+        // The snapshot stores only the last sequence number of that batch. Count back, with
+        // wrap-around.
         let first_sequence = decrement_sequence(last_sequence, offset_delta);
         line += &format!(
             " firstSequence: {first_sequence} lastSequence: {last_sequence} lastOffset: {last_offset} offsetDelta: \

@@ -40,6 +40,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     };
 
     let path = Path::new(parsed.value("snapshot").unwrap_or_default());
+    // If the snapshot is in a log directory, lock that, so that no node uses it while the shell
+    // runs.
     let lock = match lock(path) {
         Ok(lock) => lock,
         Err(why) => {
@@ -62,6 +64,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Some((name, _)) if !ARGUMENT_COMMANDS.contains(&name.as_str()) => {
             let choices = ARGUMENT_COMMANDS.map(|name| format!("'{name}'")).join(", ");
             say(&format!("invalid choice: '{name}' (choose from {choices})\n"));
+            // Kafka's tool exits with 0 here. Under Vltava's own conventions the code is 1.
             return vltava_tools::output::note_soft_failure();
         }
         Some((name, paths)) => say(&shell.run_command(name, paths)),
@@ -160,7 +163,9 @@ impl Shell {
 
     /// Returns the paths that a pattern with `*`, `?` or `{a,b}` matches, or else `path` itself.
     fn expand(&self, path: &str) -> Vec<String> {
-        // Extend all paths found so far by one part at a time. A pattern may give several children.
+        // Go through the parts of the path, and extend all paths found so far by each. A part with
+        // a pattern gives every child that matches it. A plain part (`glob` is `None`) is just
+        // appended.
         let mut matches = vec![String::new()];
         for (depth, part) in path.split('/').enumerate() {
             let slash = if depth == 0 { "" } else { "/" };

@@ -78,10 +78,12 @@ pub(super) fn find<'a>(root: &'a Node, path: &str) -> Option<(&'a Node, String)>
     Some((ancestors.last().map_or(root, |(_, node)| node), format!("/{}", clean.join("/"))))
 }
 
-/// Builds the tree that shows `image`.
+/// Builds the tree that shows the cluster's metadata `image`. `/image` has a directory for each
+/// kind of metadata, and `/local` has the version of this tool.
 pub(super) fn build(image: &Image) -> Node {
     // The provenance is the last record of the metadata log that the image includes.
     let provenance = image.provenance;
+    // `iso` puts a comma before the milliseconds, as in log lines. Java's times have a dot there.
     let written_at = time::iso(provenance.timestamp).replace(',', ".");
     let offset = provenance.offset;
     let epoch = provenance.epoch;
@@ -91,6 +93,7 @@ pub(super) fn build(image: &Image) -> Node {
         ("clientQuotas", quotas(image)),
         ("cluster", cluster(image)),
         ("configs", configs(image)),
+        // This directory is always empty: tokens are not shown.
         ("delegationToken", Node::directory::<String>([])),
         ("features", features(image)),
         ("producerIds", Node::directory([("nextProducerId", Node::file(image.next_producer_id))])),

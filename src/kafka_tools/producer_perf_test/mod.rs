@@ -59,9 +59,9 @@ struct Options {
     transaction: Option<Duration>,
 }
 
-/// Reads and checks the options. The outer error is an invalid command line. The inner one is an
-/// exception that Kafka's tool would throw, such as for a bad property, and is reported
-/// differently.
+/// Reads and checks the options. There are two kinds of errors, because Kafka's tool reports them
+/// differently. The outer one is an invalid command line. The inner one is an exception from a
+/// later step, such as a bad property or an unreadable payload file.
 fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     let long = |name| TOOL.number::<i64>(parsed, name);
     let records = long("num-records")?.unwrap_or_default();
@@ -87,7 +87,8 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
         return Err(TOOL.wrong("--reporting-interval should be greater than zero."));
     }
 
-    // The state of the random number generator must not be 0.
+    // The state of the random number generator must not be 0. Making it odd ensures that, and
+    // doubling first keeps different seeds apart.
     let seed = long("random-seed")?.unwrap_or_default().cast_unsigned().wrapping_mul(2) | 1;
     let keys = Keys::new(parsed, seed)?;
     let sources = [
@@ -193,13 +194,15 @@ async fn produce(options: Options) -> Result<(), Exception> {
     let mut progress = Progress::new("records", records);
     let mut transaction_start: Option<Instant> = None;
     for sent in 0..records {
-        // Until the next record is due, keep the producer running and count its outcomes.
+        // `next` returns the time at which this record is due, or `None` once it may be sent. Until
+        // then, keep the producer running and count its outcomes.
         while let Some(due) = pace.next(sent) {
             producer.poll(Some(due)).await;
             count_done(&mut producer, &mut stats, &mut steady, start);
         }
 
         if warmup > 0 && sent == warmup {
+            // The `true` marks these as the statistics of the steady state.
             steady = Some(Stats::new(records - warmup, interval, true));
         }
         let value = payload.next(sent);

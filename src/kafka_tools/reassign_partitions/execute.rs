@@ -26,8 +26,11 @@ const MOVE_RETRY: Duration = Duration::from_millis(100);
 /// throttles, and starts the moves between brokers and between log directories.
 pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let text = user_file::read_text(given.value("reassignment-json-file")?.unwrap_or_default())?;
+    // `proposed` has the new replicas of each partition, and `dirs` the log directories that the
+    // file asks for.
     let (proposed, dirs) = files::parse(&text)?;
     let ongoing = reassignments::ongoing(cluster).await?;
+    // Other reassignments must have finished, unless `--additional` allows to start beside them.
     if !given.has("additional") && !ongoing.is_empty() {
         return Err(Exception::plain(EXISTING));
     }
@@ -99,6 +102,7 @@ async fn set_throttles(
     let between_brokers = rate("throttle")?;
     let between_dirs = rate("replica-alter-log-dirs-throttle")?;
     if between_brokers.is_some() || between_dirs.is_some() {
+        // Remind the user that only `--verify` removes a throttle.
         say(VERIFY);
     }
     if let Some(rate) = between_brokers {
@@ -121,8 +125,10 @@ fn format_refusals(refused: Refused) -> String {
         .join("\n")
 }
 
-/// Starts the moves between log directories. A broker creates a new replica only shortly after the reassignment begins,
-/// so the request is retried until the replica exists.
+/// Starts the moves of replicas to the log directories `dirs`.
+///
+/// A replica that a reassignment adds exists on its broker only a little later, and cannot be moved
+/// before. So each request is retried until the replica exists, or `--timeout` has passed.
 async fn move_replicas(
     cluster: &mut Cluster,
     given: &Given,
@@ -212,7 +218,8 @@ pub(super) async fn cancel(cluster: &mut Cluster, given: &Given) -> Result<(), E
         say(&format!("Successfully cancelled partition reassignment{ending} for: {list}\n"));
     }
 
-    // A move between log directories is cancelled by moving the replica to where it is.
+    // A move between log directories is cancelled by moving the replica to where it is now. A move
+    // is in progress if the broker reports a future replica.
     let replica_dirs = if dirs.is_empty() {
         state::ReplicaDirs::default()
     } else {

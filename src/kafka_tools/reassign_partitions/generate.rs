@@ -18,6 +18,7 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
     let current = state::assignment_of(cluster, &topics).await?;
 
     let heeds_racks = !given.has("disable-rack-aware");
+    // Metadata lists only the brokers that are running.
     let running = cluster.metadata(Some(&[]), false).await?.brokers.into_iter();
     let usable: Vec<_> = running
         .filter(|broker| brokers.contains(&broker.node_id))
@@ -58,7 +59,8 @@ fn parse_brokers(list: &str) -> Result<Vec<NodeId>, Exception> {
     }
 }
 
-/// Places each topic anew. A partition keeps its number of replicas, and the same input gives the same plan.
+/// Places the replicas of each topic anew on `brokers`, with the controller's algorithm for new
+/// topics. A partition keeps its number of replicas, and the same input gives the same plan.
 fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, Exception> {
     let rackless: Vec<_> =
         brokers.iter().filter(|broker| broker.rack.is_none()).map(|broker| broker.id).collect();
@@ -87,7 +89,8 @@ fn spread(current: &Assignment, brokers: &[UsableBroker]) -> Result<Assignment, 
             &mut random,
         )
         .map_err(|error| {
-            // An error with this class would advise --replication-factor, which this tool lacks.
+            // Put the Java class into the text only. If the exception had that class, its report
+            // would advise `--replication-factor`, an option that this tool lacks.
             Exception::plain(format!("{}: {}", tool::exception_class(error.code), error.text()))
         })?;
         for ((partition, factor), mut replicas) in partitions.into_iter().zip(placed) {

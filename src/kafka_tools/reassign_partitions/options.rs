@@ -119,6 +119,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         _ => {}
     }
 
+    // The action's `rule` lists the options that it requires and those that it permits. Refuse any
+    // option that belongs only to other actions.
     given.require(rule.required)?;
     let is_foreign = |name: &&&str| !rule.required.contains(name) && !rule.permitted.contains(name);
     if let Some(other) = ACTION_OPTIONS.iter().filter(is_foreign).find(|name| given.has(name)) {

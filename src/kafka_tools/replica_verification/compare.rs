@@ -30,8 +30,12 @@ pub(super) enum CompareError {
     Unreadable(String),
 }
 
-/// Compares the replicas from `position` up to the high watermark, and passes each difference to
-/// `report`. Returns the offset up to which all replicas were compared.
+/// Compares the replicas of a partition from `position` up to the high watermark, and passes each
+/// difference to `report`. Returns the offset up to which all replicas were compared.
+///
+/// `copies` has what each broker has returned for a fetch at `position`: its high watermark and its
+/// batches. Batches with different offsets end the comparison with an error, because the later ones
+/// cannot be paired any more.
 pub(super) fn compare(
     topic_partition: &TopicPartition,
     position: Offset,
@@ -45,7 +49,8 @@ pub(super) fn compare(
 
     let mut next = position;
     loop {
-        // Each round compares one batch of each replica. If one has no more, the next fetch starts at `next`.
+        // Each round compares the next batch of each replica. If a replica has no further committed
+        // batch, stop without advancing, so that the next fetch starts at `next` again.
         let mut first: Option<(NodeId, BatchHeader)> = None;
         let mut is_in_all = true;
         for (node, high_watermark, batches) in &mut readers {

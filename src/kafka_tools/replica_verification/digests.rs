@@ -17,6 +17,8 @@ const UNKNOWN: i32 = 2;
 /// Asks the leader of each partition of `topics` to compare its replicas, and prints those that
 /// differ or cannot be compared. Returns the exit code: 0 only if all are known to be equal.
 pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Result<i32, Exception> {
+    // Also list the "hidden" topics, which the user may not describe. They count as unknown, so
+    // that the tool does not report success without having checked them.
     let mut described = admin::topics::metadata_with_hidden(cluster).await?.topics;
     described.sort_by(|left, right| left.name.cmp(&right.name));
 
@@ -45,6 +47,8 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
             let number = partition.partition_index;
             let question =
                 Question { topic_id: topic.topic_id, partition: number, subject: Subject::Verdict };
+            // `ask` waits for the leader's verdict. It returns `None` if the user lacks the
+            // permission.
             let Some(answer) = ask(cluster, partition.leader_id, question).await else {
                 say("Unknown: --compare needs the permission Alter on the cluster.\n");
                 return Ok(UNKNOWN);

@@ -70,14 +70,21 @@ fn now() -> String {
 /// The partitions to verify, by the brokers with their replicas.
 type Replicas = BTreeMap<NodeId, Vec<TopicPartition>>;
 
-/// Verifies until an error occurs, or once with `--compare`. Returns the exit code. An error that
-/// was already printed is returned as an exception without a message.
+/// Verifies the replicas, and returns the exit code. With `--compare`, the brokers compare them
+/// once.
+///
+/// Otherwise this runs until an error occurs. Each round fetches from every replica at the
+/// partition's position, compares the batches, and advances the position. From time to time it
+/// prints the largest lag. An error that was already printed is returned as an exception without a
+/// message.
 async fn verify(options: &Options) -> Result<i32, Exception> {
     let mut cluster = tool::cluster(&options.brokers, &options.properties, "replica-verification")?;
     if options.compares {
         return digests::compare(&mut cluster, &options.topics).await;
     }
 
+    // `replicas` has the partitions of each broker. Each partition starts at its offset for
+    // `--time`.
     let replicas = list_replicas(&mut cluster, options).await?;
     let partitions = replicas.values().flatten();
     let times = partitions.map(|partition| (partition.clone(), options.time)).collect_map();
@@ -152,7 +159,8 @@ async fn list_replicas(cluster: &mut Cluster, options: &Options) -> Result<Repli
 /// What each broker has returned for each partition.
 type Copies = BTreeMap<TopicPartition, BTreeMap<NodeId, Copy>>;
 
-/// Fetches the next batches from every broker. A broker that does not answer contributes none.
+/// Fetches from every broker the batches of its replicas at `positions`. Returns each replica's
+/// high watermark and batches (a `Copy`), by partition and broker.
 async fn fetch(
     cluster: &mut Cluster,
     replicas: &Replicas,
@@ -193,7 +201,8 @@ async fn fetch(
             }
         };
         for partition in partitions {
-            // A missing answer gives an empty copy, which holds the comparison at its position.
+            // A replica without an answer gets no batches, so the comparison of its partition
+            // cannot advance in this round.
             let copy = fetched.remove(partition).map_or_else(Copy::default, |data| Copy {
                 high_watermark: data.high_watermark,
                 bytes: data.records.unwrap_or_default(),

@@ -66,8 +66,8 @@ fn print_state_note(group: &DescribedGroup) -> bool {
     group.group_state != "Dead"
 }
 
-/// Formats the table of a group's start offsets and lag. A partition without a position gets
-/// dashes.
+/// Formats the table of a share group's start offsets and lag. A partition's `Position` has both.
+/// Where the group has none yet, the row gets dashes.
 fn offsets(
     group: &str,
     positions: &BTreeMap<TopicPartition, Option<Position>>,

@@ -54,8 +54,10 @@ pub(super) async fn positions(
 /// are stored.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let group = given.value("group")?.unwrap_or_default().to_owned();
-    // An invalid number is reported first, whatever the state of the group.
+    // Parsed only for its error: an invalid number is reported first, whatever the state of the
+    // group.
     given.number::<Offset>("to-offset")?;
+    // Only a group without members can be reset. A group that does not exist yet can be too.
     match describe_group(cluster, &group).await {
         Ok((described, _)) if !["Empty", "Dead"].contains(&described.group_state.as_str()) => {
             return Err(Failure::Fatal(Exception::plain(format!(
@@ -77,6 +79,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         partitions
     };
 
+    // The new offsets come from the file, clamped to each partition's range, or else from the
+    // options.
     let planned = match given.value("from-file")? {
         Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
             Some(wanted) => within_range(cluster, wanted).await?,
@@ -101,6 +105,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     if given.has("execute") {
         alter(cluster, &group, &planned).await?;
     }
+    // The output functions are those for consumer groups, which take the plans of several groups.
     let planned =
         if planned.is_empty() { BTreeMap::new() } else { BTreeMap::from([(group, planned)]) };
     let text = if given.has("export") {

@@ -15,6 +15,7 @@ const SCENARIOS: [&str; 6] =
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     let given = usage.parse_some(args)?;
+    // Refuse the options that belong to an action which is not given.
     check_available(&given)?;
     given.require(&["bootstrap-server"])?;
 
@@ -48,6 +49,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     }
 
     if has("reset-offsets") {
+        // A reset needs `--dry-run` or `--execute`, one option that chooses the partitions
+        // (`SCOPES`), and one that chooses the new offsets (`SCENARIOS`).
         check_execution(&given)?;
         if !has("group") {
             return usage_error("Option [reset-offsets] takes the option: [group]");

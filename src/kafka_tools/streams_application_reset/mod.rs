@@ -40,6 +40,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 fn execute(args: &[String]) -> Result<(), Stop> {
     let given = USAGE.parse(args)?;
     given.require(&["application-id"])?;
+    // At most one option may choose the new offsets, and at most one may name the file of settings.
     given.exclude_each_other(&offsets::TARGETS)?;
     given.exclude_each_other(&FILES)?;
     if given.has("config-file") {
@@ -60,11 +61,13 @@ fn execute(args: &[String]) -> Result<(), Stop> {
         properties: tool::properties_given(&given, &FILES, &[])?,
     };
 
-    // The file is often the application's own, with the settings of all its clients.
+    // The file is often the application's own, with the settings of all its clients. So do not warn
+    // about those that an admin client does not know.
     client_config::accept(options.properties.iter().map(|(name, _)| name));
 
-    // As in Kafka, `bootstrap.servers` in the file is not used. Unless the tool must behave like
-    // Kafka's, it refuses to reset on the default cluster if the file names another.
+    // As in Kafka, `bootstrap.servers` in the file is not used. A user who does not know that would
+    // reset the application on localhost by mistake. So refuse if the file names other brokers and
+    // the command line names none, unless the tool must behave like Kafka's.
     let servers = given.value("bootstrap-server")?.unwrap_or("localhost:9092");
     let in_file = tool::property(&options.properties, "bootstrap.servers");
     let names_other_brokers =
@@ -114,8 +117,8 @@ async fn reset(cluster: &mut Cluster, options: &Options<'_>) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns which of `topics` are to be deleted: those of `--internal-topics`, or else all that
-/// are named like the application's internal topics.
+/// Returns which of `topics`, all that exist, are to be deleted: those of `--internal-topics`, or
+/// else all that are named like the application's internal topics.
 async fn internal_topics(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -141,7 +144,9 @@ async fn internal_topics(
         return Ok(internal);
     }
 
-    // The topics of an application `app-2` are also named like those of `app`, and must stay.
+    // Internal topics are recognized only by the application's id at the start of their names. So
+    // those of an application `app-2` also look like those of `app`. Spare a topic if an existing
+    // group with a longer id could own it.
     let groups = admin::groups::every_group(cluster).await?;
     internal.retain(|topic| {
         let mut ids = groups.iter().map(|group| &group.group_id);

@@ -26,8 +26,8 @@ pub(super) const TARGETS: [&str; 7] = [
     "shift-by",
 ];
 
-/// Resets the input topics, and skips to the end of the intermediate topics. `topics` are all
-/// topics that exist.
+/// Resets the application's offsets in its input topics, and moves those in its intermediate topics
+/// to the end. `topics` are all topics that exist.
 pub(super) async fn reset(
     cluster: &mut Cluster,
     options: &Options<'_>,
@@ -59,6 +59,9 @@ pub(super) async fn reset(
             "Following input topics offsets will be reset to (for consumer group {id})\n"
         ));
         let partitions = existing_partitions(cluster, &input).await?;
+        // The options choose the offsets, by default the beginnings. With `read_committed`,
+        // `keep_stable` lowers them to the last stable offsets, so that no open transaction is cut
+        // in two.
         offsets = targets(cluster, options, partitions).await?;
         keep_stable(cluster, options, &mut offsets).await?;
         for (TopicPartition { topic, partition }, offset) in in_order(&offsets) {

@@ -39,7 +39,8 @@ pub(super) async fn describe(cluster: &mut Cluster, given: &Given) -> Result<i32
             continue;
         }
 
-        // Both remaining views come from the members, so a group without any prints nothing.
+        // The two remaining views, of members and of offsets, both come from the members' tasks. So
+        // a group without members prints nothing.
         if group.members.is_empty() || group.group_state == "Dead" {
             continue;
         }

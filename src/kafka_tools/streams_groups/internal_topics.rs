@@ -14,8 +14,9 @@ const ENDINGS: [&str; 4] = [
 const JOINS: [&str; 2] =
     ["-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-", "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-"];
 
-/// Returns the internal topics in a group's topology. A topic that is not named as Kafka Streams
-/// names such topics is reported and left out.
+/// Returns the repartition and changelog topics in a group's topology, which may be deleted with
+/// the group. As a safeguard, a topic that is not named as Kafka Streams names such topics is
+/// reported and left out.
 pub(super) fn find_for_group(group: &DescribedGroup) -> Vec<String> {
     let topology = group.topology.as_ref();
     let parts: &[Subtopology] =

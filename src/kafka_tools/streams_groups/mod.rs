@@ -95,6 +95,8 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         ));
     }
     for (group, why) in failed {
+        // Kafka's tool still exits with 0 after this. Under Vltava's own conventions the tool
+        // fails.
         vltava_tools::output::note_soft_failure();
         say(&format!(
             "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"

@@ -92,7 +92,8 @@ async fn committed_offsets(cluster: &mut Cluster, group: &str) -> Result<Offsets
 }
 
 /// Plans new offsets for the selected groups and prints them. With `--execute` they are committed,
-/// and internal topics are deleted. A group that has members gets an error and an empty plan.
+/// and the internal topics that the options name are deleted. A group that has members gets an
+/// error and an empty plan.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     // Invalid numbers are reported first, whatever the state of the groups.
     given.number::<Offset>("to-offset")?;
@@ -134,7 +135,9 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
-/// Plans the new offsets of one group. `groups` are all groups on the command line.
+/// Plans the new offsets of one group: first chooses the partitions, and then their offsets, from a
+/// file or by the options. `groups` are all groups on the command line, which tell whether the
+/// file's lines must name their group.
 async fn new_offsets(
     cluster: &mut Cluster,
     given: &Given,
@@ -162,6 +165,7 @@ async fn new_offsets(
         ));
     };
 
+    // Some option must say where the offsets go, such as `--to-earliest`.
     if let Err(Stop::Usage(why)) = check_scenario(given) {
         return Err(Failure::Usage(why));
     }

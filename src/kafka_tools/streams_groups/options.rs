@@ -10,6 +10,7 @@ const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "dele
 /// Parses and checks a command line.
 pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     let given = usage.parse_some(args)?;
+    // Refuse the options that belong to an action which is not given.
     check_available(&given)?;
     given.require(&["bootstrap-server"])?;
 
@@ -43,6 +44,8 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Given, Stop> {
     }
 
     if has("reset-offsets") {
+        // A reset needs `--dry-run` or `--execute`. `SCENARIOS` are the options that choose the
+        // offsets.
         check_execution(&given)?;
         require_one(&given, "reset-offsets", &["all-groups", "group"])?;
         given.exclude_each_other(&SCENARIOS)?;

@@ -64,6 +64,7 @@ fn creatable(options: &Options) -> Result<CreatableTopic, Exception> {
     // −1 leaves the number to the broker's default.
     let factor = factor.and_then(|factor| i16::try_from(factor).ok()).unwrap_or(-1);
     let mut topic = admin::topics::new(name, partitions.unwrap_or(-1), factor, configs);
+    // `--replica-assignment` lists the partitions in order, so number them from 0.
     topic.assignments = admin::topics::assignments((0..).zip(assignment.unwrap_or_default()));
     Ok(topic)
 }

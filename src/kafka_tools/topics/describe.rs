@@ -83,6 +83,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
 
 /// Parses a topic id, which is 16 bytes in URL-safe base64.
 fn parse_id(text: &str) -> Result<Uuid, Exception> {
+    // An id has 22 characters, or 24 with padding.
     if text.len() > 24 {
         let prefix = text.get(..24).unwrap_or_default();
         return Err(Exception::plain(format!(
@@ -90,7 +91,7 @@ fn parse_id(text: &str) -> Result<Uuid, Exception> {
         )));
     }
 
-    // The messages of Java's base64 decoder, in the order of its checks.
+    // These checks only reproduce the messages of Java's base64 decoder, in its order.
     let letters = text.trim_end_matches('=');
     let strange =
         letters.chars().find(|letter| !letter.is_ascii_alphanumeric() && !"-_".contains(*letter));
@@ -178,7 +179,8 @@ async fn by_name(
 }
 
 /// Describes the topics `names` and adds them to `topics`. A response has at most `limit`
-/// partitions, and a cursor that says where the next request continues.
+/// partitions, and a cursor that says where the next request continues. That request leaves out the
+/// topics before the cursor's.
 async fn describe_in_pages(
     cluster: &mut Cluster,
     names: &[String],
@@ -269,6 +271,8 @@ async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
 /// `alive` are the live brokers.
 fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String {
     let given = &options.given;
+    // The filters that are given, such as `--under-replicated-partitions`. `topic.reports` tells
+    // whether one of them selects a partition.
     let reports: Vec<_> = REPORTS.into_iter().filter(|report| given.has(report)).collect();
     let overridden_only = given.has("topics-with-overrides");
     let mut text = String::new();
@@ -308,6 +312,8 @@ impl Topic {
     /// Returns the topic as JSON, with the partitions that the filters select. Returns `None` if
     /// the filters leave nothing.
     fn json(&self, options: &Options, alive: &BTreeSet<NodeId>) -> Option<Value> {
+        // The filters that are given, such as `--under-replicated-partitions`. `self.reports` tells
+        // whether one of them selects a partition. `alive` are the live brokers.
         let reports: Vec<_> =
             REPORTS.into_iter().filter(|report| options.given.has(report)).collect();
         let is_wanted = |partition: &&Partition| {

@@ -69,8 +69,8 @@ async fn topics(cluster: &mut Cluster, options: &Options) -> Result<Vec<String>,
     Ok(matching(cluster, options).await?.into_iter().filter_map(|topic| topic.name).collect())
 }
 
-/// Returns the metadata of the topics that match the options, sorted by name. Except for `--list`
-/// and with `--if-exists`, it is an error if `--topic` matches nothing.
+/// Returns the metadata of the topics that match `--topic`, a regular expression, sorted by name.
+/// It is an error if nothing matches, except with `--list` or `--if-exists`.
 async fn matching(
     cluster: &mut Cluster,
     options: &Options,
@@ -91,6 +91,8 @@ async fn matching(
         all_names.push(name);
     }
     if matches!(options.action, Action::Alter | Action::Delete) {
+        // Leave out a topic such as `a-b` that matches `a.b` only because a dot matches any
+        // character.
         spare_lookalikes(&mut matched, options)?;
     }
 
@@ -116,6 +118,7 @@ fn spare_lookalikes(
     options: &Options,
 ) -> Result<(), Exception> {
     let Some(asked) = options.topic()? else { return Ok(()) };
+    // This form of the list takes the dots in plain names literally.
     let list = IncludeList::for_deletion(asked)?;
     let mut spared = BTreeSet::new();
     for name in matched.iter().filter_map(|topic| topic.name.as_ref()) {
@@ -124,8 +127,9 @@ fn spare_lookalikes(
         }
     }
 
-    // One exception keeps Kafka's scripts working: if no topic has the name itself, `--alter` takes
-    // it as a pattern. `--delete` never does, since the guess could destroy data.
+    // One exception keeps scripts for Kafka's tool working: if no topic matches literally,
+    // `--alter` takes the name as a pattern after all. `--delete` never does, since the guess could
+    // destroy data.
     let is_pattern =
         options.action == Action::Alter && convention::is_kafkas() && spared.len() == matched.len();
     if !spared.is_empty() && !is_pattern {

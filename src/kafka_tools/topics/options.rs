@@ -103,6 +103,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
 
     // Each option excludes all actions but those that it is meant for.
     given.exclude("config", &actions_except(&["alter", "create"]))?;
+    // `--delete-config` is recognized, but goes with no action.
     given.exclude("delete-config", &["create", "alter", "describe", "list", "delete"])?;
     given.exclude("partitions", &actions_except(&["alter", "create"]))?;
     given.exclude("replication-factor", &actions_except(&["create"]))?;
@@ -111,6 +112,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         given.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
 
+    // `REPORTS` are the filters of `--describe`, such as `--under-replicated-partitions`.
     for report in REPORTS {
         given.exclude(report, &["topics-with-overrides"])?;
         given.exclude(report, &actions_except(&["describe"]))?;

@@ -22,8 +22,11 @@ const TIMEOUT_MINUTES: i32 = 15;
 /// An open transaction in one partition.
 type Open = (TopicPartition, ProducerState);
 
-/// Prints the hanging transactions of a topic, a partition or a broker: those that have been open
-/// for too long, and that their coordinator does not know in that partition.
+/// Prints the hanging transactions of a topic, a partition or a broker. `numbers` has the numeric
+/// options of the command line.
+///
+/// First the partitions are asked for transactions that have been open for longer than the maximum
+/// timeout. Of those, a transaction hangs if its coordinator does not know it in that partition.
 pub(super) async fn find(
     cluster: &mut Cluster,
     parsed: &Parsed,
@@ -50,6 +53,7 @@ pub(super) async fn find(
         .await
         .map_err(|error| {
             let on = numbers
+                // The text imitates Java's `Optional`, as in Kafka's message.
                 .broker_id
                 .map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
             let count = partitions.len();
@@ -73,6 +77,7 @@ async fn partitions_of(
 ) -> Result<Vec<TopicPartition>, Exception> {
     let named = topic.map(|topic| vec![topic.to_owned()]);
     let what = match topic {
+        // Kafka's message counts the topics, and this tool names at most one.
         Some(_) => "Failed to describe 1 topics",
         None => "Failed to list topics",
     };
@@ -117,7 +122,8 @@ async fn find_old_transactions(
 /// Returns those of the `open` transactions, which partitions report, that are hanging: their
 /// coordinator does not know the producer, or does not count that partition in its transaction.
 async fn hanging(cluster: &mut Cluster, open: Vec<Open>) -> Result<Vec<Open>, Exception> {
-    // A partition knows only the producer id, and the coordinator is asked by transactional id.
+    // A partition knows only the producer id, but a coordinator describes transactions by
+    // transactional id. So list the transactions of these producers first, to learn their names.
     let ids: BTreeSet<i64> = open.iter().map(|(_, state)| state.producer_id).collect();
     let request = ListTransactionsRequest {
         producer_id_filters: ids.iter().copied().collect(),

@@ -261,6 +261,8 @@ pub(crate) async fn producers(
             }
         }
 
+        // There is no leader, or it has answered with a retriable error. Wait, unless the time is
+        // up.
         if !pause.again().await {
             let thrown = tool::call_timed_out(cluster);
             return Err(ClientError::Timeout(thrown.message));

@@ -40,15 +40,18 @@ impl Settings {
         self.config.cluster(self.config.connection("consumer-1"), self.config.default_api_timeout())
     }
 
-    /// Reads and checks the settings in `properties`. Missing settings get the consumer's defaults.
-    /// `subject` says which topics or partitions are read. A list of `--include` in it is converted to a
-    /// regular expression.
+    /// Reads and checks the consumer's settings in `properties`. Missing settings get the defaults.
+    /// `subject` says which topics or partitions are read.
+    ///
+    /// The result has two forms: `config` with all of Kafka's settings, and `reading` with those
+    /// for the consumer of the client library.
     pub(crate) fn new(subject: Subject, properties: &Properties) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Consumer, properties)?;
         let reset = reset(config.auto_offset_reset().unwrap_or_default())?;
         let protocol = protocol(&config)?;
         let group = config.group_id().map(str::to_owned);
         check_group(&config, group.as_deref(), protocol)?;
+        // `--include` may be a list of patterns. Join them into one regular expression.
         let subject = match subject {
             Subject::Include(list) => Subject::Include(IncludeList::expression(&list)),
             other => other,

@@ -245,6 +245,8 @@ impl ShareConsumer {
             other => other?,
         };
 
+        // The response itself is not needed, since `cluster` has cached it. Only look for lasting
+        // errors.
         for topic in answer.topics {
             match ErrorCode::from_code(topic.error_code) {
                 Some(ErrorCode::InvalidTopicException) => {
@@ -269,8 +271,8 @@ impl ShareConsumer {
         self.cluster.leader(topic, place.partition)
     }
 
-    /// Fetches from every leader without a fetch in flight, and removes the partitions from the sessions of former
-    /// leaders.
+    /// Starts a fetch at each leader of assigned partitions that has no fetch in flight. A node
+    /// that no longer leads any of them gets a fetch that removes them from its share session.
     async fn start_fetches(&mut self) -> Result<(), ClientError> {
         // The partitions to fetch from each node. A node that has a session but leads none of them
         // gets an empty set, so that its next fetch removes them from the session.
@@ -289,6 +291,8 @@ impl ShareConsumer {
         }
 
         for (node, partitions) in by_leader {
+            // A session is idle if it has no partitions to remove and no acknowledgements to
+            // deliver.
             let is_idle = self.sessions.get(&node).is_none_or(Session::is_idle);
             if self.fetching.contains_key(&node) || (partitions.is_empty() && is_idle) {
                 continue;
@@ -308,8 +312,11 @@ impl ShareConsumer {
     }
 
     /// Sends `node` a fetch for `partitions`, with the pending acknowledgements. A task in
-    /// `fetches`
-    /// waits for the response.
+    /// `fetches` waits for the response, and `fetching` keeps the acknowledgements that the request
+    /// carries (`sent`) until then.
+    ///
+    /// If the request cannot be sent, the session is dropped and its acknowledgements count as
+    /// failed.
     async fn start_fetch(
         &mut self,
         node: NodeId,
@@ -354,6 +361,9 @@ impl ShareConsumer {
         node: NodeId,
         answer: Result<ShareFetchResponse, ClientError>,
     ) -> Result<(), ClientError> {
+        // `sent` has the acknowledgements that the fetch carried. If the whole request has failed,
+        // they are all recorded as failed. Otherwise each partition's are taken out of `sent`
+        // below.
         let sent = self.fetching.remove(&node).unwrap_or_default();
         let answer = answer.inspect_err(|error| self.fail_session(node, sent.clone(), error))?;
         let mut sent = self.check_response(node, answer.error_code, answer.error_message, sent)?;
@@ -374,13 +384,16 @@ impl ShareConsumer {
                 self.buffer_partition(node, place, partition)?;
             }
         }
-        // The response need not name a partition whose acknowledgements succeeded.
+        // The response need not name a partition whose acknowledgements succeeded. So those that
+        // are left in `sent` are recorded as successes.
         self.record_outcomes(sent, None);
         Ok(())
     }
 
-    /// Buffers the records that a fetch acquired in one partition. Acquired offsets without a
-    /// record are acknowledged as gaps.
+    /// Buffers the records that a fetch acquired in one partition.
+    ///
+    /// The broker acquires ranges of offsets without looking at the batches, so a range may have
+    /// offsets without a record, as in a compacted topic. Those are acknowledged here as gaps.
     fn buffer_partition(
         &mut self,
         node: NodeId,
@@ -400,6 +413,7 @@ impl ShareConsumer {
         let mut ranges = partition.acquired_records;
         ranges.sort_by_key(|range| range.first_offset);
         let Some(first) = ranges.first().map(|range| range.first_offset) else { return Ok(()) };
+        // The fetched batches, to be read from the first acquired offset on.
         let chunk = Chunk::new(place.clone(), first, partition.records);
         let acquired = Acquired { place, id, node, chunk, ranges };
         for (first, last) in acquired.gaps()? {
@@ -409,16 +423,18 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends `node` its pending acknowledgements, and ends the session if `ends` is set.
+    /// Sends `node` its pending acknowledgements, and ends the session if `ends` is set. Does
+    /// nothing if there is no open session with the node.
     async fn send_acknowledgements(&mut self, node: NodeId, ends: bool) -> Result<(), ClientError> {
-        // A session allows one request at a time, so wait for the node's fetch first.
+        // A session allows one request at a time, so wait for the node's fetch first. Responses of
+        // other nodes that arrive meanwhile are handled too.
         while self.fetching.contains_key(&node)
             && let Some(fetched) = self.fetches.join_next().await
         {
             let Ok((other, answer)) = fetched else { continue };
             match self.receive(other, answer) {
-                // Another node's error does not affect these acknowledgements, and after an error of this node none are
-                // left.
+                // Go on after a retriable error. Another node's does not affect these
+                // acknowledgements, and one of this node has failed them already.
                 Err(error) if is_retriable(&error) => {
                     tracing::debug!(%error, "a share fetch failed")
                 }
@@ -457,6 +473,7 @@ impl ShareConsumer {
                 );
             }
         }
+        // The acknowledgements of partitions that the response does not name have succeeded.
         self.record_outcomes(sent, None);
         Ok(())
     }

@@ -106,10 +106,12 @@ impl Session {
         member: &str,
         settings: &Settings,
     ) -> (ShareFetchRequest, Sent) {
+        // All pending acknowledgements go out with this request.
         let carried = self.take();
 
-        // Naming a partition adds it to the session. So a partition that is named only for its
-        // acknowledgements has to be forgotten in the same request.
+        // The request names the partitions that are new to the session, and those with
+        // acknowledgements. Naming a partition adds it to the session. So the request also tells
+        // the node to forget each partition that would then be in the session and is not wanted.
         let acknowledged: BTreeSet<_> = carried.keys().copied().collect();
         let named = wanted.difference(&self.partitions).chain(&acknowledged).copied().collect();
         let in_session: BTreeSet<_> = self.partitions.union(&acknowledged).copied().collect();
@@ -166,6 +168,7 @@ impl Session {
         group: &str,
         ends: bool,
     ) -> (ShareAcknowledgeRequest, Sent) {
+        // All pending acknowledgements go out with this request.
         let sent = self.take();
         let partition = |place: &TopicIdPartition| AcknowledgePartition {
             partition_index: place.partition,
@@ -189,6 +192,7 @@ impl Session {
             group_id: Some(group.to_owned()),
             member_id: Some(member.to_owned()),
             share_session_epoch: if ends { FINAL } else { self.epoch },
+            // A `Renew` does not finish a record, but extends its acquisition lock.
             is_renew_ack: sent.values().flatten().any(|range| range.kind == AcknowledgeType::Renew),
             topics: topics.collect(),
             ..Default::default()
