@@ -285,8 +285,8 @@ fn check_advertised(config: &Config) -> Checked {
     let is_explicit = config.advertised_listeners_list().is_some();
     let unreachable = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
          address.";
-    // An explicit `advertised.listeners` must never have 0.0.0.0. Without that setting, `listeners` is
-    // advertised, and 0.0.0.0 is refused further below only in a broker's listeners for clients.
+    // An explicit `advertised.listeners` must never have 0.0.0.0. Without that setting, `listeners`
+    // is advertised, and 0.0.0.0 is refused further below only in a broker's listeners for clients.
     if is_explicit {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
@@ -368,9 +368,9 @@ fn check_early_start(config: &Config) -> Checked {
 
 /// Returns warnings about settings that work, but are probably a mistake.
 pub(super) fn dubious(config: &Config) -> Vec<String> {
-    // First the warnings that other functions find: security settings that protect nothing, settings
-    // without effect here, settings that Kafka would refuse, socket buffers too small for a distant
-    // link, invalid values for single listeners, and the settings of the PROXY protocol.
+    // First the warnings that other functions find: security settings that protect nothing,
+    // settings without effect here, settings that Kafka would refuse, socket buffers too small for
+    // a distant link, invalid values for single listeners, and the settings of the PROXY protocol.
     let mut warnings: Vec<String> =
         secured::warnings(config).chain(idle::no_effect_warnings(config)).collect();
     warnings.extend(refused_by_kafka(config));
@@ -395,8 +395,8 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
         );
     }
 
-    // Controllers learn the ACLs from the metadata log, which they can only replicate once they accept
-    // each other. Open Policy Agent does not use these ACLs, and has a warning of its own.
+    // Controllers learn the ACLs from the metadata log, which they can only replicate once they
+    // accept each other. Open Policy Agent does not use these ACLs, and has a warning of its own.
     let is_one_of_several_controllers =
         config.is_controller() && config.controller_quorum_voters().len() > 1;
     if config.has_authorizer()

@@ -143,8 +143,9 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
     // The setting's type. An unknown key has none, and therefore counts as sensitive.
     let kind = broker_kind(name);
 
-    // All names under which the setting may be given: with other units of time and, for a listener's
-    // setting, without the listener's prefix. If any of them has a value from Vault, it is kept secret.
+    // All names under which the setting may be given: with other units of time and, for a
+    // listener's setting, without the listener's prefix. If any of them has a value from Vault, it
+    // is kept secret.
     let includes_key_without_listener = true;
     let names = keys::broker_synonyms(name, includes_key_without_listener);
     let is_from_vault = from_vault(config.originals())
@@ -187,8 +188,8 @@ fn is_sensitive(kind: Option<Kind>) -> bool {
     matches!(kind, None | Some(Kind::Password))
 }
 
-/// Lists the synonyms of the setting `name` for `DescribeConfigs`: each value that is set under any of
-/// its `names`. The order is this broker's dynamic settings, those for all brokers, the static
+/// Lists the synonyms of the setting `name` for `DescribeConfigs`: each value that is set under any
+/// of its `names`. The order is this broker's dynamic settings, those for all brokers, the static
 /// configuration, and the defaults. The values of a `sensitive` setting are left out.
 fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> Vec<Synonym> {
     let overlay = config.overlay_in_force();
@@ -211,7 +212,8 @@ fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> V
         }
     }
 
-    // As in Kafka, the list begins with the first value under `name` itself, and what precedes is dropped.
+    // As in Kafka, the list begins with the first value under `name` itself, and what precedes is
+    // dropped.
     let mut values: Vec<Synonym> =
         values.into_iter().skip_while(|synonym| synonym.name != name).collect();
     if sensitive {

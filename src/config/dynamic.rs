@@ -112,13 +112,13 @@ fn list_names(settings: &Settings, matches: impl Fn(&str) -> bool) -> Option<Str
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Checks the rules for dynamic broker settings that involve only one setting at a time. `per_broker`
-/// says that the settings are for one broker, and are not defaults of the cluster.
+/// Checks the rules for dynamic broker settings that involve only one setting at a time.
+/// `per_broker` says that the settings are for one broker, and are not defaults of the cluster.
 fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     let mode = |name: &str| keys::find_setting(name).map(|key| key.mode);
 
-    // The rules are checked in Kafka's order. `list_names` returns all names that break a rule, or `None`
-    // if there are none, so that one error reports them together.
+    // The rules are checked in Kafka's order. `list_names` returns all names that break a rule, or
+    // `None` if there are none, so that one error reports them together.
     if let Some(names) = list_names(settings, |name| mode(name) == Some(UpdateMode::ReadOnly)) {
         return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
     }
@@ -311,7 +311,8 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     if after.remote_log_storage_system_enable() {
         after.check_changed_local_retention()?;
     }
-    // An advertised listener must not be removed, and an open listener must keep its security protocol.
+    // An advertised listener must not be removed, and an open listener must keep its security
+    // protocol.
     check_advertised(before, after)?;
     check_protocols(before, after)?;
 
@@ -378,8 +379,9 @@ fn check_group_bounds(config: &Config, settings: &Settings) -> Result<(), ApiErr
     for (name, text) in settings {
         // Only numbers have bounds.
         let Ok(number) = text.trim().parse::<i64>() else { continue };
-        // The bounds of `consumer.x` are the broker's `group.consumer.min.x` and `group.consumer.max.x`,
-        // and likewise for other kinds of groups. Two upper bounds lack the `num.` in their names.
+        // The bounds of `consumer.x` are the broker's `group.consumer.min.x` and
+        // `group.consumer.max.x`, and likewise for other kinds of groups. Two upper bounds lack the
+        // `num.` in their names.
         let max = match name.as_str() {
             "streams.num.standby.replicas" => {
                 group_bound(config, "streams.standby.replicas", "max")
@@ -487,8 +489,8 @@ fn check_client_match(text: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks one operation of `IncrementalAlterConfigs` on a logger. `loggers` has all existing loggers
-/// as its keys.
+/// Checks one operation of `IncrementalAlterConfigs` on a logger. `loggers` has all existing
+/// loggers as its keys.
 pub fn validate_logger(
     loggers: &Settings,
     logger: &str,

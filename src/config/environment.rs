@@ -25,11 +25,11 @@ const OWN_PREFIX: &str = "VLTAVA_";
 /// themselves.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 
-/// Returns the settings that the environment adds to those of the `file` or replaces there, with the
-/// lines that tell the operator about them.
+/// Returns the settings that the environment adds to those of the `file` or replaces there, with
+/// the lines that tell the operator about them.
 ///
-/// If both have a setting with different values, the variable wins in a container or if it begins with
-/// `VLTAVA_` (`OWN_PREFIX`). Otherwise the file wins.
+/// If both have a setting with different values, the variable wins in a container or if it begins
+/// with `VLTAVA_` (`OWN_PREFIX`). Otherwise the file wins.
 pub(super) fn settings(
     variables: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,

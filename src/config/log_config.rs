@@ -233,7 +233,8 @@ impl LogConfig {
             // Diskless topics, dead letters, encryption and schemas.
             diskless: read.boolean("diskless.enable"),
             takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
-            // `encryption.key=none` names no key, like an empty value, but explicitly turns encryption off.
+            // `encryption.key=none` names no key, like an empty value, but explicitly turns
+            // encryption off.
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
             encryption_off: read.text("encryption.key") == "none",
             key_schemas: read.schemas("key"),

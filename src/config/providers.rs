@@ -108,8 +108,8 @@ pub(crate) fn resolve_some(
     // `${PROVIDER:KEY}` or `${PROVIDER:PATH:KEY}`.
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
-    // `objects` and `secrets` cache what Kubernetes and Vault have answered, so that each is asked only
-    // once for a path. `secrets` is `None` if Vault is not to be asked.
+    // `objects` and `secrets` cache what Kubernetes and Vault have answered, so that each is asked
+    // only once for a path. `secrets` is `None` if Vault is not to be asked.
     let mut providers = Providers {
         settings: settings.clone(),
         variables,
@@ -120,8 +120,8 @@ pub(crate) fn resolve_some(
     };
 
     let mut warnings = Vec::new();
-    // Resolve the settings `vault.*` first. They have the login to Vault, which may itself be a reference
-    // to a file or a variable.
+    // Resolve the settings `vault.*` first. They have the login to Vault, which may itself be a
+    // reference to a file or a variable.
     let mut in_order: Vec<_> = settings.iter_mut().collect();
     in_order.sort_by_key(|(name, _)| !name.starts_with(vault::PREFIX));
     for (name, value) in in_order {
@@ -135,8 +135,9 @@ pub(crate) fn resolve_some(
             providers.settings.insert(name.clone(), value.clone());
         }
 
-        // `open_files` has the files that were read for this setting and that everyone may read. Warn only
-        // if the setting is a password, or is unknown and so may be one. A rack or an address is no secret.
+        // `open_files` has the files that were read for this setting and that everyone may read.
+        // Warn only if the setting is a password, or is unknown and so may be one. A rack or an
+        // address is no secret.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
         for file in std::mem::take(&mut providers.open_files) {
             let warning =
@@ -210,8 +211,9 @@ impl Providers<'_> {
         }
     }
 
-    /// Resolves the reference `${provider:path:key}` in the setting `name`. Returns `None` if the reference
-    /// is to stay as text: there is no such provider, or it is Vault and Vault is not to be asked.
+    /// Resolves the reference `${provider:path:key}` in the setting `name`. Returns `None` if the
+    /// reference is to stay as text: there is no such provider, or it is Vault and Vault is not to
+    /// be asked.
     fn get(
         &mut self,
         name: &str,
@@ -304,8 +306,8 @@ impl Providers<'_> {
             );
         }
 
-        // Each path is read once. This crate does no networking, so the program has installed a function
-        // for that in `READ_SECRET`.
+        // Each path is read once. This crate does no networking, so the program has installed a
+        // function for that in `READ_SECRET`.
         let values = match secrets.entry(path.to_owned()) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => {
@@ -319,9 +321,9 @@ impl Providers<'_> {
         Ok(Some(value.clone()))
     }
 
-    /// Resolves a reference to a Secret or a ConfigMap of Kubernetes, as `resource` says. `path` is its
-    /// `NAMESPACE/NAME`. Returns the values whose keys match the glob `pattern`, joined in the order of
-    /// the keys.
+    /// Resolves a reference to a Secret or a ConfigMap of Kubernetes, as `resource` says. `path` is
+    /// its `NAMESPACE/NAME`. Returns the values whose keys match the glob `pattern`, joined in the
+    /// order of the keys.
     fn read_from_kubernetes(
         &mut self,
         provider: &str,
@@ -335,7 +337,8 @@ impl Providers<'_> {
         let separator =
             self.parameter(provider, "separator").map_or("\n", String::as_str).to_owned();
 
-        // Each object is read once, by the function that the program has installed in `READ_OBJECT`.
+        // Each object is read once, by the function that the program has installed in
+        // `READ_OBJECT`.
         let values = match self.objects.entry((resource, path.to_owned())) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => {
@@ -350,8 +353,8 @@ impl Providers<'_> {
             .filter(|(key, _)| glob.is_match(key))
             .map(|(_, bytes)| String::from_utf8_lossy(bytes))
             .collect();
-        // No match is an error and not an empty value: with an empty trust store setting, the node would
-        // trust the public authorities instead.
+        // No match is an error and not an empty value: with an empty trust store setting, the node
+        // would trust the public authorities instead.
         if matches.is_empty() {
             return Err(format!("{path} has no key {pattern}"));
         }

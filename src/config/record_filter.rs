@@ -59,7 +59,8 @@ fn pattern(text: &str) -> Vec<PatternPart> {
     parts
 }
 
-/// Whether the whole text fits the pattern of `LIKE`, in which `AnyText` is `%` and `AnyCharacter` is `_`.
+/// Whether the whole text fits the pattern of `LIKE`, in which `AnyText` is `%` and `AnyCharacter`
+/// is `_`.
 ///
 /// After a mismatch, the last `%` takes one more character, and matching goes on from there. Earlier
 /// ones are never tried again.
@@ -82,7 +83,8 @@ fn is_like(mut text: &str, mut pattern: &[PatternPart]) -> bool {
                 text = rest.as_str();
             }
             (_, None) => return false,
-            // A mismatch. Let the last `%` take one more character, and match what follows it again.
+            // A mismatch. Let the last `%` take one more character, and match what follows it
+            // again.
             _ => {
                 let Some((after, from)) = retry else { return false };
                 let mut rest = from.chars();

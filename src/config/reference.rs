@@ -21,8 +21,8 @@ These keys are read if `authorizer.class.name` is set.
 /// Returns the reference page in Markdown, with a table for each kind of settings.
 pub fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
-    // Each table has a column that says whether Vltava implements the key. The last column is either how
-    // the key can be changed at run time, or the node's key that supplies its default.
+    // Each table has a column that says whether Vltava implements the key. The last column is
+    // either how the key can be changed at run time, or the node's key that supplies its default.
     let effect_of_key = |key: &Key| effect(key.name);
     let section = |title: &str, text: &str| format!("\n## {title}\n\n{text}\n\n");
 

@@ -230,15 +230,16 @@ pub fn replaced(config: &Config) -> Vec<Ineffective> {
     overruled(&in_file(config), "the node's file", |key| cluster_value(config, key))
 }
 
-/// Compares this broker's configuration file with that of the controller `id`. Returns the settings in
-/// either file that have no effect, because another value is the one that is applied.
+/// Compares this broker's configuration file with that of the controller `id`. Returns the settings
+/// in either file that have no effect, because another value is the one that is applied.
 ///
-/// `controller_file` has the controller's safety settings, as [`in_file`] extracts them. Three cases
-/// are reported:
+/// `controller_file` has the controller's safety settings, as [`in_file`] extracts them. Three
+/// cases are reported:
 ///
 /// 1. The broker's file has a setting that the controller applies.
-/// 2. The controller's file has a setting that brokers apply, or that a dynamic setting overrides. This
-///    is skipped if the controller `is_broker` too, because that node reports on its file itself.
+/// 2. The controller's file has a setting that brokers apply, or that a dynamic setting overrides.
+///    This is skipped if the controller `is_broker` too, because that node reports on its file
+///    itself.
 /// 3. The broker's `default.replication.factor=1` undercuts the controller's value.
 pub fn beside_controller(
     config: &Config,
@@ -249,9 +250,10 @@ pub fn beside_controller(
     let controller = format!("controller {id}");
     let deciding = format!("{controller} decides while it is active, and");
 
-    // `overruled` reports the lines of a file whose value differs from the one in force. For each key, its
-    // closure returns who holds that value and the value itself, or `None` if the line takes effect.
-    // `cluster_value` is the dynamic setting for all brokers, which overrides both files.
+    // `overruled` reports the lines of a file whose value differs from the one in force. For each
+    // key, its closure returns who holds that value and the value itself, or `None` if the line
+    // takes effect. `cluster_value` is the dynamic setting for all brokers, which overrides both
+    // files.
     let mut ineffective = overruled(&broker_file, "the node's file", |key| {
         let controller_decides = is_controller_setting(key) && cluster_value(config, key).is_none();
         controller_decides.then(|| (deciding.as_str(), value_in(controller_file, key)))
@@ -271,8 +273,8 @@ pub fn beside_controller(
         ));
     }
 
-    // When a broker creates a topic on demand, it sends the replication factor of its own file, if that
-    // has one. The controller's default then does not apply.
+    // When a broker creates a topic on demand, it sends the replication factor of its own file, if
+    // that has one. The controller's default then does not apply.
     let (_, replication_factor) = config.size_on_demand();
     if let Some(factor) = controller_file.get(FACTOR)
         && replication_factor == 1

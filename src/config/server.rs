@@ -132,8 +132,8 @@ impl Config {
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
         let given = overlay.clone();
-        // `given` keeps the dynamic settings as they are stored. `overlay` leaves out those that cannot be
-        // used, with a warning.
+        // `given` keeps the dynamic settings as they are stored. `overlay` leaves out those that
+        // cannot be used, with a warning.
         let overlay = usable(&originals, overlay, &mut warnings);
         let values = parse_all(&effective(&originals, &overlay))?;
 
@@ -220,8 +220,8 @@ impl Config {
             return (whole, Vec::new());
         }
 
-        // Some change is invalid. Apply the changes one at a time, each on top of those accepted so far:
-        // first the settings for all brokers (`is_default`), then those for this one.
+        // Some change is invalid. Apply the changes one at a time, each on top of those accepted so
+        // far: first the settings for all brokers (`is_default`), then those for this one.
         let mut config = self.clone();
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();

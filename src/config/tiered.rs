@@ -134,9 +134,9 @@ impl LogConfig {
                 .to_owned());
         }
 
-        // By size and by time: the local retention must not exceed the total one, and the lag of copying
-        // not the local retention. If copying is disabled, local and total retention must be equal. The
-        // keys in the messages are a topic's, so they have no prefix.
+        // By size and by time: the local retention must not exceed the total one, and the lag of
+        // copying not the local retention. If copying is disabled, local and total retention must
+        // be equal. The keys in the messages are a topic's, so they have no prefix.
         let both = [self.in_bytes(), self.in_ms()];
         let key_prefix = "";
         both.iter().try_for_each(|limits| limits.check_local(key_prefix))?;

@@ -102,12 +102,12 @@ const fn is_number(kind: Kind) -> bool {
     matches!(kind, Kind::Int | Kind::Short | Kind::Long | Kind::Double)
 }
 
-/// Prepares a parsed condition, in place, for being applied to the settings of topics instead of the
-/// headers of records.
+/// Prepares a parsed condition, in place, for being applied to the settings of topics instead of
+/// the headers of records.
 ///
-/// A name alone comes to mean that the setting is true or not empty, and literals get their canonical
-/// form. A comparison of a setting with a literal of another type is refused: it would have the same
-/// result for every topic, which can only be a mistake.
+/// A name alone comes to mean that the setting is true or not empty, and literals get their
+/// canonical form. A comparison of a setting with a literal of another type is refused: it would
+/// have the same result for every topic, which can only be a mistake.
 fn bind(condition: &mut RecordFilter) -> Result<(), String> {
     match condition {
         RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
@@ -157,8 +157,8 @@ fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Re
             Err(format!("compare {name} with a text in single quotes"))
         }
         // In these settings -1 means "no limit". A topic's -1 is compared as infinity, so that it
-        // satisfies `retention.ms >= 1000`. The rule's own -1 must become the same value. With `<` or
-        // `>` it would not mean what it seems to, so only `=` and `!=` are allowed.
+        // satisfies `retention.ms >= 1000`. The rule's own -1 must become the same value. With `<`
+        // or `>` it would not mean what it seems to, so only `=` and `!=` are allowed.
         Literal::Number(number) if *number < 0.0 && LIMITS.contains(&name) => {
             if *number != -1.0 || !matches!(comparison, Comparison::Equal | Comparison::Different) {
                 return Err(format!(

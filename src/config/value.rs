@@ -200,8 +200,8 @@ fn check_one_of(name: &str, text: &str, allowed: &[&str]) -> Result<(), String> 
 fn check_list(name: &str, validator: Validator, entries: &[String]) -> Result<(), String> {
     let must_not_be_empty =
         |valid: &str| Err(format!("'{name}' must not be empty. It takes: {valid}"));
-    // The entries that the list may have. An empty slice allows any entry. The `Full…` validators demand
-    // at least one entry. Throttled replicas, voters and servers have formats of their own.
+    // The entries that the list may have. An empty slice allows any entry. The `Full…` validators
+    // demand at least one entry. Throttled replicas, voters and servers have formats of their own.
     let allowed: &[&str] = match validator {
         Validator::FullList if entries.is_empty() => {
             return must_not_be_empty("any non-empty value");

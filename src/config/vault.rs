@@ -91,7 +91,8 @@ impl Settings {
             .ok_or("neither vault.address nor VAULT_ADDR says where Vault is")?;
         let (login, credential) = choose_login(&get, variable("VAULT_TOKEN"))?;
 
-        // By default a login method is mounted under its own name. A given token needs no login path.
+        // By default a login method is mounted under its own name. A given token needs no login
+        // path.
         let method = if matches!(login, Login::AppRole(_)) { "approle" } else { "kubernetes" };
         let login_path = get("vault.auth.path").unwrap_or_else(|| method.to_owned());
         let login_path = login_path.trim_matches('/');
@@ -106,8 +107,9 @@ impl Settings {
             transit_path: get("vault.transit.path").unwrap_or_default(),
             transit_key: get("vault.transit.key").unwrap_or_default(),
             retry_time: duration(settings, "vault.retry.timeout.ms")?,
-            // How long to wait for another program to replace an invalid token. Five refresh intervals are
-            // ten minutes by default, and Vault's agent pauses for up to five between its attempts.
+            // How long to wait for another program to replace an invalid token. Five refresh
+            // intervals are ten minutes by default, and Vault's agent pauses for up to five between
+            // its attempts.
             replacement_time: duration(settings, "vault.refresh.interval.ms")? * 5,
         })
     }

@@ -114,8 +114,8 @@ impl Api {
                  KUBERNETES_MASTER or KUBERNETES_SERVICE_HOST",
         )?;
 
-        // The token and the CA certificate are files of the service account, which Kubernetes mounts
-        // into the pod, unless variables name other files.
+        // The token and the CA certificate are files of the service account, which Kubernetes
+        // mounts into the pod, unless variables name other files.
         let file = |name: &str, usual: &str| variable(name).unwrap_or(format!("{ACCOUNT}/{usual}"));
         let token = match variable("KUBERNETES_AUTH_TOKEN") {
             // A token is never sent in clear text.

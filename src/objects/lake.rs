@@ -35,8 +35,9 @@ impl Lake {
             return Ok(Self { store: Store::directory(root, RetryPolicy::NODE), url });
         }
 
-        // Query engines in Java know Azure only as abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX.
-        // Translate that to the form `az://` for opening the store. The tables' files keep the original.
+        // Query engines in Java know Azure only as
+        // abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX. Translate that to the form `az://`
+        // for opening the store. The tables' files keep the original.
         let mut address = location.to_owned();
         let mut account = None;
         if scheme == "abfss"

@@ -233,8 +233,9 @@ impl Event {
     /// Merges `other` into this event, if it says the same about different partitions or members.
     /// Returns whether the events were merged.
     ///
-    /// Both must have the same text, kind, user and group, and each must name some topic or member. If
-    /// they share a partition or a member, the same thing has happened twice, and they stay two events.
+    /// Both must have the same text, kind, user and group, and each must name some topic or member.
+    /// If they share a partition or a member, the same thing has happened twice, and they stay two
+    /// events.
     pub fn absorb(&mut self, other: &Self) -> bool {
         let can_merge = self.is_like(other)
             && self.has_names()

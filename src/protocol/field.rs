@@ -47,11 +47,11 @@ impl Field {
             .is_ok_and(|json| self.is_at(json.get(), Some(&self.path), DEPTH_MAX))
     }
 
-    /// Whether the JSON text `json` has the wanted field, with a value that matches `self.value` if that
-    /// is set. Calls itself for the parts of `json`, at most `depth` levels down.
+    /// Whether the JSON text `json` has the wanted field, with a value that matches `self.value` if
+    /// that is set. Calls itself for the parts of `json`, at most `depth` levels down.
     ///
-    /// `rest` is the part of the field's dotted path that is still to be followed, or `None` if `json`
-    /// is already the field's value.
+    /// `rest` is the part of the field's dotted path that is still to be followed, or `None` if
+    /// `json` is already the field's value.
     fn is_at(&self, json: &str, rest: Option<&str>, depth: usize) -> bool {
         let Some(depth) = depth.checked_sub(1) else { return false };
         match (json.as_bytes().first(), rest, &self.value) {

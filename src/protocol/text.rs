@@ -89,8 +89,8 @@ pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// The Levenshtein distance between two names: the number of letters to insert, delete or replace. If
-/// their lengths differ by more than 3, it is not computed, and 99 stands for "far apart".
+/// The Levenshtein distance between two names: the number of letters to insert, delete or replace.
+/// If their lengths differ by more than 3, it is not computed, and 99 stands for "far apart".
 pub fn distance(left: &str, right: &str) -> usize {
     if left.len().abs_diff(right.len()) > 3 {
         return 99;

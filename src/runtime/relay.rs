@@ -119,16 +119,17 @@ impl Drop for Ending {
 /// Starts the relay on this thread, which must belong to an actix arbiter. It spawns two tasks:
 ///
 /// - One wakes the other threads into whose inboxes this thread has put wake-ups (the list `due`).
-/// - One waits until other threads have filled this thread's inbox, and wakes the local tasks in it.
+/// - One waits until other threads have filled this thread's inbox, and wakes the local tasks in
+///   it.
 pub fn start() {
     let inbox = Arc::<Inbox>::default();
     // A guard. Dropping it delivers the outstanding wake-ups, and removes the thread's relay.
     let ending = Ending;
     RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
 
-    // This task wakes the other threads, and never ends. It leaves its waker in `sender`, by which it is
-    // woken when a thread becomes due. Tokio runs it after the local tasks that are ready, so that
-    // their wake-ups go out together, and before the thread sleeps.
+    // This task wakes the other threads, and never ends. It leaves its waker in `sender`, by which
+    // it is woken when a thread becomes due. Tokio runs it after the local tasks that are ready, so
+    // that their wake-ups go out together, and before the thread sleeps.
     tokio::spawn(poll_fn(|cx| {
         with_relay(|relay| {
             relay.send();
@@ -146,8 +147,8 @@ pub fn start() {
             // Swap the lists, so that the lock is held briefly and both keep their memory.
             std::mem::swap(&mut tasks, &mut inbox.tasks.lock());
             for task in tasks.drain(..) {
-                // `is_listed` keeps a task from being put into the inbox twice. Clear it first, so that
-                // a wake-up from now on lists the task again, and is not lost.
+                // `is_listed` keeps a task from being put into the inbox twice. Clear it first, so
+                // that a wake-up from now on lists the task again, and is not lost.
                 task.is_listed.swap(false, Ordering::AcqRel);
                 task.waker.wake_by_ref();
             }

@@ -50,8 +50,8 @@ const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Standard
 /// The class of Open Policy Agent's plug-in for Kafka, which is built in.
 pub const OPA_AUTHORIZER: &str = "org.openpolicyagent.kafka.OpaAuthorizer";
 
-/// Checks that the authorizer is a built-in one (Kafka's standard one, or Open Policy Agent), and has
-/// the settings that it needs. `demand` fails with its message unless its condition holds.
+/// Checks that the authorizer is a built-in one (Kafka's standard one, or Open Policy Agent), and
+/// has the settings that it needs. `demand` fails with its message unless its condition holds.
 fn check_authorizer(config: &Config) -> Checked {
     let class = config.authorizer_class_name();
     demand(

@@ -6,8 +6,8 @@ use crate::server::Config;
 const TOPIC_BASED: &str =
     "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager";
 
-/// Checks the tiered storage settings of a broker. A controller only needs to know that the feature is
-/// on. `demand` fails with its message unless its condition holds.
+/// Checks the tiered storage settings of a broker. A controller only needs to know that the feature
+/// is on. `demand` fails with its message unless its condition holds.
 pub(super) fn check(config: &Config) -> Checked {
     if !config.remote_log_storage_system_enable() || !config.is_broker() {
         return Ok(());
@@ -38,8 +38,8 @@ pub(super) fn check(config: &Config) -> Checked {
         )?;
     }
 
-    // Check the local retention here only if no dynamic setting is in effect, for all brokers or for
-    // this one. A dynamic configuration has its own check of it, with different messages.
+    // Check the local retention here only if no dynamic setting is in effect, for all brokers or
+    // for this one. A dynamic configuration has its own check of it, with different messages.
     let dynamic = config.overlay_given();
     if dynamic.default.is_empty() && dynamic.broker.is_empty() {
         config.check_local_retention()

@@ -46,16 +46,17 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
 /// as which nodes log in to controllers. The last two are described by the roles [`BROKERS`] and
 /// [`CONTROLLERS`]. `secret` is a random password, for a node that only logs in to itself.
 ///
-/// For each listener and mechanism, this writes one JAAS login module, which has the login of this node
-/// at that listener and, for PLAIN, the users that the listener accepts.
+/// For each listener and mechanism, this writes one JAAS login module, which has the login of this
+/// node at that listener and, for PLAIN, the users that the listener accepts.
 pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<(), String> {
     let mut settings = start.settings.clone();
     let controller_listeners = setting(&start.settings, "controller.listener.names").to_uppercase();
     let controller_listeners: Vec<&str> = list_items(&controller_listeners).collect();
 
-    // Find the listeners that use SASL. Besides the node's own, these include the controller listeners,
-    // at which a broker logs in without having them itself. But if the operator has given one JAAS
-    // login for all listeners and no controller password, that login serves there too.
+    // Find the listeners that use SASL. Besides the node's own, these include the controller
+    // listeners, at which a broker logs in without having them itself. But if the operator has
+    // given one JAAS login for all listeners and no controller password, that login serves there
+    // too.
     let has_login = settings.contains_key("sasl.jaas.config")
         || non_empty(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
     let has_controller_login =
@@ -78,8 +79,8 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
     let inter_broker = inter_broker_listener(&start.settings);
 
     // `initial_logins` collects pairs of mechanism and user, from which the SCRAM users for a new
-    // cluster are taken at the end. Every user whose password is in the variables gets every enabled
-    // mechanism.
+    // cluster are taken at the end. Every user whose password is in the variables gets every
+    // enabled mechanism.
     let mut given_users = clients.clone();
     given_users.extend([&BROKERS, &CONTROLLERS].into_iter().filter_map(|role| users.given(role)));
     let mut initial_logins: Vec<_> = enabled
@@ -88,8 +89,8 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
         .collect();
 
     for (listener, _) in &listeners {
-        // Find out which user the nodes have at this listener, and whether this node logs in there. Nodes
-        // log in at the first controller listener, and brokers at the inter-broker listener.
+        // Find out which user the nodes have at this listener, and whether this node logs in there.
+        // Nodes log in at the first controller listener, and brokers at the inter-broker listener.
         let is_controller_listener = controller_listeners.contains(&listener.as_str());
         let (role, logs_in_here) = if is_controller_listener {
             (Some(&CONTROLLERS), listener == controller_listeners[0])
@@ -98,7 +99,8 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
         } else {
             (None, false)
         };
-        // If this node logs in here, a missing password is an error. Otherwise the user is optional.
+        // If this node logs in here, a missing password is an error. Otherwise the user is
+        // optional.
         let node_user = match role {
             Some(role) if logs_in_here => users.needed(role, listener)?,
             Some(role) => users.given(role),
@@ -184,16 +186,17 @@ impl Users<'_> {
         Some((self.name(role), password.to_owned()))
     }
 
-    /// Returns the name and password with which this node logs in at `listener` in `role`. The password
-    /// is the first that exists of: the role's own variable, that of a client user with the same name,
-    /// and the random secret. Returns `None` if none is given and the login needs none from here.
+    /// Returns the name and password with which this node logs in at `listener` in `role`. The
+    /// password is the first that exists of: the role's own variable, that of a client user with
+    /// the same name, and the random secret. Returns `None` if none is given and the login needs
+    /// none from here.
     ///
     /// # Errors
     /// The mechanism or the password is missing.
     fn needed(&self, role: &Role, listener: &str) -> Result<Option<User>, String> {
         let mechanism = setting(self.settings, role.mechanism);
-        // Without a named mechanism, Kafka's default GSSAPI applies. That is surely a mistake unless some
-        // setting mentions Kerberos, or a JAAS file may do so.
+        // Without a named mechanism, Kafka's default GSSAPI applies. That is surely a mistake
+        // unless some setting mentions Kerberos, or a JAAS file may do so.
         let has_kerberos = self.settings.values().any(|value| value.contains("GSSAPI"));
         if mechanism.is_empty() && !has_kerberos && !self.are_in_a_file() {
             let variable = role.mechanism.replace('.', "_").to_uppercase();
@@ -202,8 +205,8 @@ impl Users<'_> {
             ));
         }
 
-        // No password is needed if a JAAS file or an explicit setting has the login, or if the mechanism
-        // is neither PLAIN nor SCRAM, in which case `login_module` returns `None`.
+        // No password is needed if a JAAS file or an explicit setting has the login, or if the
+        // mechanism is neither PLAIN nor SCRAM, in which case `login_module` returns `None`.
         let needs_no_password = self.are_in_a_file()
             || self.settings.contains_key(&jaas_key(listener, mechanism))
             || login_module(mechanism, None, &[]).is_none();
@@ -216,8 +219,8 @@ impl Users<'_> {
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
             return Ok(Some(client.clone()));
         }
-        // A node that only logs in to itself can use the random secret, but only with PLAIN. SCRAM would
-        // store the password of the first start, and the secret changes with each start.
+        // A node that only logs in to itself can use the random secret, but only with PLAIN. SCRAM
+        // would store the password of the first start, and the secret changes with each start.
         if let Some(secret) = self.secret
             && mechanism == "PLAIN"
         {
@@ -290,8 +293,8 @@ fn quoted(text: &str) -> String {
 }
 
 /// Returns the client settings with which command-line tools in the container reach the node: the
-/// security protocol of the client listener, the node's own key store and trust store, and the login
-/// of the first client user with the strongest enabled mechanism.
+/// security protocol of the client listener, the node's own key store and trust store, and the
+/// login of the first client user with the strongest enabled mechanism.
 pub(super) fn tool_settings(variables: &Map, settings: &Map) -> Map {
     let listener = non_empty(variables, "KAFKA_CLIENT_LISTENER_NAME").unwrap_or("CLIENT");
     let protocol = protocols(settings, &[])

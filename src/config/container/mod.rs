@@ -151,12 +151,12 @@ const OLD_NAMES: [(&str, &str); 6] = [
     ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
 ];
 
-/// Derives a node's startup settings from a container's environment and files, as the startup script of
-/// `image` would.
+/// Derives a node's startup settings from a container's environment and files, as the startup
+/// script of `image` would.
 ///
-/// The variables override a mounted properties file. The image's defaults, its certificates and, for
-/// `bitnami/kafka`, its SASL users then fill in what is still unset. `secret` is random, and is the
-/// password of a node that only logs in to itself.
+/// The variables override a mounted properties file. The image's defaults, its certificates and,
+/// for `bitnami/kafka`, its SASL users then fill in what is still unset. `secret` is random, and is
+/// the password of a node that only logs in to itself.
 ///
 /// # Errors
 /// The message names the variables that are missing or wrong.
@@ -179,10 +179,12 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
         start.settings = file.into_iter().chain(from_variables).collect_map();
         start.warnings = warnings;
         add_image_defaults(image, &mut start.settings)?;
-        // Add the settings for TLS, from the files and variables by which the image gives certificates.
+        // Add the settings for TLS, from the files and variables by which the image gives
+        // certificates.
         protection::add(image, variables, &mut start.settings, read)?;
         if image == Image::Bitnami {
-            // That image starts from the `server.properties` that comes with Kafka, so add its settings.
+            // That image starts from the `server.properties` that comes with Kafka, so add its
+            // settings.
             add_packaged(&mut start);
             find_jaas_file(variables, &mut start.settings, read);
             logins::add(variables, secret, &mut start)?;
@@ -198,8 +200,8 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
             .or_insert_with(|| find_data_folder(image, read).to_owned());
     }
 
-    // Existing data must have the id `cluster_id`, or the node does not start. `new_cluster_id` is only
-    // used to format empty storage. The constant is the fixed default id of `apache/kafka`.
+    // Existing data must have the id `cluster_id`, or the node does not start. `new_cluster_id` is
+    // only used to format empty storage. The constant is the fixed default id of `apache/kafka`.
     match image {
         Image::Apache => {
             start.cluster_id = non_empty("CLUSTER_ID");
@@ -288,8 +290,9 @@ fn normalize_variables(image: Image, variables: &Map, read: Read<'_>) -> Result<
         normalized.insert(base.to_owned(), file_text(&bytes));
     }
 
-    // Translate the legacy names. One of them would move the data: earlier releases of Vltava ignored
-    // `KAFKA_LOGS_DIRS`. So keep ignoring it if there is data in the directories that they used.
+    // Translate the legacy names. One of them would move the data: earlier releases of Vltava
+    // ignored `KAFKA_LOGS_DIRS`. So keep ignoring it if there is data in the directories that they
+    // used.
     let folders =
         protection::non_empty(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data_folder());
     let has_data = list_items(folders).any(|folder| is_formatted(folder, read));
@@ -309,8 +312,8 @@ fn normalize_variables(image: Image, variables: &Map, read: Read<'_>) -> Result<
         {
             normalized.insert(name.clone(), value.clone());
         }
-        // In a variable's name, `_` stands for a dot and `__` for an underscore. The image exempts the
-        // listener names `SASL_SSL` and `SASL_PLAINTEXT`, so double their underscores here.
+        // In a variable's name, `_` stands for a dot and `__` for an underscore. The image exempts
+        // the listener names `SASL_SSL` and `SASL_PLAINTEXT`, so double their underscores here.
         let renamed =
             name.replace("SASL_SSL_", "SASL__SSL_").replace("SASL_PLAINTEXT_", "SASL__PLAINTEXT_");
         if name.starts_with("KAFKA_CFG_LISTENER_NAME_") && renamed != name {
@@ -368,8 +371,8 @@ fn add_image_defaults(image: Image, settings: &mut Map) -> Result<(), String> {
         ));
     }
 
-    // Without roles, `apache/kafka` runs as a single node. Add the settings for that (`SINGLE`), and
-    // those of the `server.properties` that comes with Kafka (`PACKAGED`).
+    // Without roles, `apache/kafka` runs as a single node. Add the settings for that (`SINGLE`),
+    // and those of the `server.properties` that comes with Kafka (`PACKAGED`).
     if image == Image::Apache && !has_roles {
         listeners::add_single_node_defaults(settings);
         for (name, value) in SINGLE.into_iter().chain(PACKAGED) {

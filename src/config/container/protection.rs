@@ -86,8 +86,9 @@ pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)
 }
 
 /// Adds the key store, the trust store and the rules for client certificates as `bitnami/kafka`
-/// does. The files have fixed names, in the folder `certs` below the image's own configuration folder
-/// or below the mounted one. `protocols` has the name and the security protocol of each listener.
+/// does. The files have fixed names, in the folder `certs` below the image's own configuration
+/// folder or below the mounted one. `protocols` has the name and the security protocol of each
+/// listener.
 fn add_bitnami_certificates(
     variables: &Map,
     protocols: &[(String, String)],

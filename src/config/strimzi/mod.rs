@@ -134,9 +134,9 @@ pub fn complete(
         ));
     }
 
-    // Kafka reads no `KAFKA_…` variable as a setting in these pods, so only `VLTAVA_…` counts. Even those
-    // may set only Vltava's own keys: if one of Kafka's differed from the file, the operator would
-    // restart the node.
+    // Kafka reads no `KAFKA_…` variable as a setting in these pods, so only `VLTAVA_…` counts. Even
+    // those may set only Vltava's own keys: if one of Kafka's differed from the file, the operator
+    // would restart the node.
     let mut vltava_variables = variables.clone();
     vltava_variables.retain(|name, _| name.starts_with("VLTAVA_"));
     let (from_variables, mut warnings) = settings_in_container(&vltava_variables, &Map::new());

@@ -115,15 +115,17 @@ impl Events {
     /// Returns the worst state that applies to an external service that this node depends on, with
     /// the reasons of all states that apply, for reports to the operator.
     pub(super) fn state(&self, now: Millis) -> (State, String) {
-        // Warn if the node's credential for the service expires within `WARNING_MS`, or has expired.
+        // Warn if the node's credential for the service expires within `WARNING_MS`, or has
+        // expired.
         let expiry = self.near_end(now).map(|(name, time)| match (time - now) / 1_000 {
             ..0 => format!("{name} has expired"),
             seconds @ 0..7_200 => format!("{name} expires in {seconds} s"),
             seconds => format!("{name} expires in {} hours", seconds / 3_600),
         });
 
-        // A state applies if it has a reason. `SETBACK_MS` and `FAILURE_MS` say for how long an event
-        // is reported, so that an old one does not show for ever on a service that is rarely used.
+        // A state applies if it has a reason. `SETBACK_MS` and `FAILURE_MS` say for how long an
+        // event is reported, so that an old one does not show for ever on a service that is rarely
+        // used.
         let worst_first = [
             (
                 State::Refusing,

@@ -97,7 +97,8 @@ fn keep_file(path: &Path) {
     loop {
         if file_exists && matches!(path.try_exists(), Ok(false)) {
             tracing::info!("{FILE} was deleted, so refused credentials may be sent again");
-            // Adds an entry that voids the refusals of all accounts. Other nodes get it with the ledger.
+            // Adds an entry that voids the refusals of all accounts. Other nodes get it with the
+            // ledger.
             update(|ledger| ledger.end(ALL, Clock::System.now()));
             written = String::new();
             file_exists = false;

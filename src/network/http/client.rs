@@ -419,7 +419,8 @@ async fn exchange(
     };
 
     // No reuse after an error: the server may not have read the whole request, and another address
-    // of the host may do better. A 404 only says that something does not exist, so it is no error here.
+    // of the host may do better. A 404 only says that something does not exist, so it is no error
+    // here.
     let is_fit =
         response.as_ref().is_ok_and(|response| response.status < 300 || response.status == 404);
     if let (Some(idle_connections), Some(connection)) = (idle_connections, connection)

@@ -53,9 +53,9 @@ impl FairScheduler {
                 tokio::task::yield_now().await
             }
 
-            // Poll `work` exactly once, and release the user's lock right after. If `work` is pending,
-            // the closure is called a second time when `work` is woken up. It then returns `None`,
-            // so that the loop queues for the lock again.
+            // Poll `work` exactly once, and release the user's lock right after. If `work` is
+            // pending, the closure is called a second time when `work` is woken up. It then returns
+            // `None`, so that the loop queues for the lock again.
             let mut guard = Some(next_poll_at);
             let step = poll_fn(|cx| {
                 let Some(mut next_poll_at) = guard.take() else { return Poll::Ready(None) };

@@ -84,7 +84,8 @@ impl Listener {
         // connections that need an enlarged buffer for very long request headers.
         let per_address = Pool::new(self.per_address_max, self.connections_max);
         let long_heads = Pool::new(LONG_HEADS_MAX, 2);
-        // The `reload` task looks for changed certificates, and signals the connections through this.
+        // The `reload` task looks for changed certificates, and signals the connections through
+        // this.
         let reloads = watch::Sender::new(());
 
         let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });

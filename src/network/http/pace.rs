@@ -157,8 +157,9 @@ impl AsyncRead for Paced {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Once the request's headers exceed one read, hyper enlarges its buffer. To bound the memory,
-        // the connection must first get one of a limited number of slots, which `long_head` holds.
+        // Once the request's headers exceed one read, hyper enlarges its buffer. To bound the
+        // memory, the connection must first get one of a limited number of slots, which `long_head`
+        // holds.
         let is_long = self.pace.lock().head_bytes >= READ_BYTES;
         if is_long && !self.long_head.try_grow_to(1) {
             return Poll::Ready(Err(io::Error::other(

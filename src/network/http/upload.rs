@@ -175,7 +175,8 @@ impl Upload {
                     return Err(Unread::TooLong);
                 }
                 // Grow the reservation if the body exceeds it. If nothing is reserved yet, this may
-                // wait for `bytes_max`, because the final size is unknown. The excess is returned below.
+                // wait for `bytes_max`, because the final size is unknown. The excess is returned
+                // below.
                 make_room(reservation, body.len() + piece.len(), bytes_max).await?;
                 body.extend_from_slice(&piece);
             }

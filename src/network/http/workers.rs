@@ -55,8 +55,8 @@ impl Workers {
     ///
     /// Nothing interrupts `work`: it must ask its `Job` between steps whether `time` is up.
     ///
-    /// `permit` is the guard with which the caller limits the number of concurrent jobs, and thereby
-    /// of threads. It is held until `work` ends, even if this future is dropped earlier.
+    /// `permit` is the guard with which the caller limits the number of concurrent jobs, and
+    /// thereby of threads. It is held until `work` ends, even if this future is dropped earlier.
     pub async fn run<T: Send + 'static>(
         &self,
         permit: impl Send + 'static,

@@ -242,8 +242,9 @@ fn establish_context(
 
     // Sequence numbers have 32 bits, and some clients send them signed.
     let clients_sequence = authenticator.sequence_number.unwrap_or_default() & 0xffff_ffff;
-    // The remaining messages are protected with the subkey that the client has proposed, or else with
-    // the ticket's key. This service never proposes a key of its own, hence `is_acceptors_key: false`.
+    // The remaining messages are protected with the subkey that the client has proposed, or else
+    // with the ticket's key. This service never proposes a key of its own, hence
+    // `is_acceptors_key: false`.
     let key = authenticator.subkey.clone().unwrap_or_else(|| ticket_key.clone());
     let mut context = Context {
         client: authenticator.client,
@@ -273,7 +274,8 @@ impl Service {
     /// Checks a client's AP-REQ, and returns its authenticator and the ticket's session key.
     ///
     /// 1. The service's key from the keytab must decrypt the ticket.
-    /// 2. The session key in the ticket must decrypt the authenticator, which must name the same client.
+    /// 2. The session key in the ticket must decrypt the authenticator, which must name the same
+    ///    client.
     /// 3. The authenticator's time must be within the allowed clock skew, and the ticket valid now.
     /// 4. The authenticator must not have been seen before, or else the request is a replay.
     ///
@@ -289,8 +291,8 @@ impl Service {
             return Err("the ticket is encrypted for a user, not for a service".into());
         }
 
-        // `open` decrypts and checks the integrity. The server's name in a ticket is not protected, so
-        // it is used only for the error message.
+        // `open` decrypts and checks the integrity. The server's name in a ticket is not protected,
+        // so it is used only for the error message.
         let ticket =
             self.keytab.open(&self.principal, &request.ticket.sealed).map_err(|cause| {
                 if *server == self.principal {
@@ -327,8 +329,9 @@ impl Service {
             return Err(format!("the ticket of {client} has expired").into());
         }
 
-        // Look the authenticator up among those seen lately, and add it. It is remembered for twice the
-        // allowed skew, because a timestamp that is ahead by the skew passes the check above for that long.
+        // Look the authenticator up among those seen lately, and add it. It is remembered for twice
+        // the allowed skew, because a timestamp that is ahead by the skew passes the check above
+        // for that long.
         let seen = self.replays.lock().check(
             &client.to_string(),
             request.authenticator.bytes,

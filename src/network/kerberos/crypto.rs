@@ -164,8 +164,9 @@ impl Key {
         &self.bytes
     }
 
-    /// Derives a key from this one. Kerberos never uses a key directly: it derives a separate one for
-    /// each `purpose` (encryption, integrity, checksum) and each kind of message, which `usage` numbers.
+    /// Derives a key from this one. Kerberos never uses a key directly: it derives a separate one
+    /// for each `purpose` (encryption, integrity, checksum) and each kind of message, which `usage`
+    /// numbers.
     fn derive(&self, usage: u32, purpose: Purpose) -> Vec<u8> {
         let [a, b, c, d] = usage.to_be_bytes();
         let label = [a, b, c, d, purpose as u8];
@@ -178,8 +179,8 @@ impl Key {
         // The older types derive keys by encryption (RFC 3961), the newer ones by HMAC (RFC 8009).
         let mut derived = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
-                // Stretch the label to one AES block ("n-fold"), and encrypt it. Encrypting the result
-                // again gives a second block, which a key of 256 bits needs.
+                // Stretch the label to one AES block ("n-fold"), and encrypt it. Encrypting the
+                // result again gives a second block, which a key of 256 bits needs.
                 let cipher = Cipher::new(&self.bytes);
                 let first = cipher.encrypt(fold(label));
                 [first, cipher.encrypt(first)].concat()

@@ -57,7 +57,8 @@ impl InitiatorExchange {
         // Only 30 random bits, because some services read the sequence number as signed.
         let sequence = u32::from_be_bytes([a, b, c, d]) >> 2;
         let key = &self.credential.key;
-        // A new key that the client proposes for the remaining messages. The server may choose another.
+        // A new key that the client proposes for the remaining messages. The server may choose
+        // another.
         let subkey = Key::random(key.encryption());
         let authenticator = Authenticator {
             client: self.credential.client.clone(),
@@ -82,7 +83,8 @@ impl InitiatorExchange {
             // The server proves that it has the ticket's key. The answer to that is empty.
             State::Asked { microseconds, subkey, sequence } => {
                 let proof = self.proof(challenge, microseconds)?;
-                // If the server (the "acceptor") has proposed a key, it replaces the client's subkey.
+                // If the server (the "acceptor") has proposed a key, it replaces the client's
+                // subkey.
                 let is_acceptors_key = proof.subkey.is_some();
                 let key = proof.subkey.unwrap_or(subkey);
                 self.state = State::Proven { key, is_acceptors_key, sequence };

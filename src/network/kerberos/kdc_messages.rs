@@ -220,8 +220,8 @@ impl Request {
     /// its ticket with the session key.
     pub(super) fn reply(&self, reply: &[u8], keys: &[Key]) -> Result<Credential, String> {
         let malformed = |_: Malformed| "the KDC's reply is malformed".to_owned();
-        // The outer layer of the reply is in clear text. `sealed` is its encrypted part, which has the
-        // session key, the nonce and the ticket's times.
+        // The outer layer of the reply is in clear text. `sealed` is its encrypted part, which has
+        // the session key, the nonce and the ticket's times.
         let (client, ticket, sealed) = self.outer(reply).map_err(malformed)?;
         if client != self.client {
             return Err(format!("the KDC's reply is for {client}"));

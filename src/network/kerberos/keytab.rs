@@ -156,8 +156,9 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
     let mut keys = usable(entries, principal);
     keys.retain(|(_, key)| key.encryption() == encryption);
 
-    // Try the key version that the ticket names first. Then try other versions, because some KDCs send
-    // no version, or only its last byte. `usable` has put the newest first, and the sort is stable.
+    // Try the key version that the ticket names first. Then try other versions, because some KDCs
+    // send no version, or only its last byte. `usable` has put the newest first, and the sort is
+    // stable.
     let ticket_version = ticket.key_version.unwrap_or_default();
     keys.sort_by_key(|(version, _)| i64::from(*version) != ticket_version);
     for (_, key) in keys.iter().take(TRIED_KEYS_MAX) {

@@ -26,8 +26,9 @@ impl Krb5Conf {
         let configured_path = property("java.security.krb5.conf");
         let mut conf = Self::default();
 
-        // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which is
-        // then optional. They are added before the file is read, because the first value of a name wins.
+        // As in Java, the properties `java.security.krb5.realm` and `.kdc` override the file, which
+        // is then optional. They are added before the file is read, because the first value of a
+        // name wins.
         let realm_override =
             property("java.security.krb5.realm").zip(property("java.security.krb5.kdc"));
         if let Some((realm, kdcs)) = &realm_override {
@@ -239,8 +240,9 @@ impl Krb5Conf {
             return configured;
         }
 
-        // The path goes up from `from` to the nearest ancestor of both, and down to `to`. The ancestors
-        // of `A.B.C` are `B.C` and `C`, in that order, so the common ones are at the ends of the lists.
+        // The path goes up from `from` to the nearest ancestor of both, and down to `to`. The
+        // ancestors of `A.B.C` are `B.C` and `C`, in that order, so the common ones are at the ends
+        // of the lists.
         let mut up = ancestors(from);
         let mut down = ancestors(to);
         let mut common = None;

@@ -114,8 +114,9 @@ impl Login {
         now_ms: Millis,
     ) -> Result<InitiatorExchange, String> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        // The cache `tickets` is locked for as long as a request to a KDC takes. `latest` has a copy of
-        // each host's ticket, so that a connection with a valid ticket need not wait for that lock.
+        // The cache `tickets` is locked for as long as a request to a KDC takes. `latest` has a
+        // copy of each host's ticket, so that a connection with a valid ticket need not wait for
+        // that lock.
         let cached = self.latest.lock().get(&host).cloned();
         if let Some(ticket) = cached.filter(|ticket| now_ms < ticket.ends_at_ms) {
             // If the lock is taken, a fetch is under way, and a later connection tries again.
@@ -137,7 +138,8 @@ impl Login {
     }
 
     /// Gets a ticket for the service on `host` in a separate task, and puts it into `latest`, where
-    /// later connections find it without waiting. The task holds the lock on `tickets` until it ends.
+    /// later connections find it without waiting. The task holds the lock on `tickets` until it
+    /// ends.
     ///
     /// The task outlives its caller. Otherwise a connection could time out before a responsive KDC is
     /// found, and the next connection would start with the first KDC again.
@@ -179,8 +181,8 @@ impl Login {
         self.refresh(tickets, now_ms).await?;
         let Some(granting) = &tickets.granting else { return Err("there is no ticket".to_owned()) };
 
-        // Use the cached ticket if it is not due for renewal. Also use it if it lasts as long as the
-        // ticket-granting ticket, because no new ticket can outlast that.
+        // Use the cached ticket if it is not due for renewal. Also use it if it lasts as long as
+        // the ticket-granting ticket, because no new ticket can outlast that.
         let cached = tickets.services.get(host).filter(|ticket| now_ms < ticket.ends_at_ms);
         if let Some(ticket) = cached
             && (self.is_fresh(ticket, now_ms) || ticket.ends_at_ms >= granting.ends_at_ms)
@@ -212,8 +214,8 @@ impl Login {
         now_ms < ticket.starts_at_ms.saturating_add(fresh_ms)
     }
 
-    /// Ensures that `tickets` has a ticket-granting ticket. Gets a new one from the keytab or from the
-    /// ticket cache of `kinit` if the current one is missing, expired or due for renewal.
+    /// Ensures that `tickets` has a ticket-granting ticket. Gets a new one from the keytab or from
+    /// the ticket cache of `kinit` if the current one is missing, expired or due for renewal.
     ///
     /// A ticket that is due for renewal stays in use while no new one can be obtained. Attempts to
     /// renew it are at least `pause_ms` apart (`sasl.kerberos.min.time.before.relogin`).
@@ -260,11 +262,12 @@ impl Login {
 
     /// Gets a ticket-granting ticket for `user` with the keys of `keytab`.
     ///
-    /// The first request has no pre-authentication. If the KDC demands that, a second request has it.
+    /// The first request has no pre-authentication. If the KDC demands that, a second request has
+    /// it.
     ///
-    /// Pre-authentication with a wrong key counts towards locking the account. So keys that the KDC has
-    /// refused are not sent again for a while. Two records tell of such a refusal: `dependency` knows
-    /// those of this process, and `Attempt` those that the nodes of the cluster have shared.
+    /// Pre-authentication with a wrong key counts towards locking the account. So keys that the KDC
+    /// has refused are not sent again for a while. Two records tell of such a refusal: `dependency`
+    /// knows those of this process, and `Attempt` those that the nodes of the cluster have shared.
     async fn log_in(
         &self,
         user: &Principal,
@@ -301,8 +304,8 @@ impl Login {
             Err(refusal) => return Err(failed(refusal.to_string())),
         };
 
-        // A keytab may have key types that the account lacks, and trying one after the other could lock
-        // the account. So pick one key, of a type that the KDC has named in its refusal.
+        // A keytab may have key types that the account lacks, and trying one after the other could
+        // lock the account. So pick one key, of a type that the KDC has named in its refusal.
         let preferred_key = kdc_encryptions
             .iter()
             .find_map(|number| keys.iter().find(|key| key.encryption().number() == *number));
@@ -314,9 +317,9 @@ impl Login {
         let _turn = PROVING.lock().await;
         self.dependency.admit(credential).map_err(failed)?;
 
-        // Check whether any node has had these keys refused. An `Attempt` could also ask the controller
-        // to let only one node try at a time. This one does not, because the connection to the
-        // controller may need this very login.
+        // Check whether any node has had these keys refused. An `Attempt` could also ask the
+        // controller to let only one node try at a time. This one does not, because the connection
+        // to the controller may need this very login.
         let secret = keys.iter().flat_map(Key::bytes).copied().collect::<Vec<_>>();
         let mut attempt = Attempt::new(&format!("kerberos {user}"), "", &secret);
         if attempt.is_held_back() {
@@ -383,9 +386,9 @@ impl Login {
 
     /// Returns the principals that the service on `host` may have, the most likely first.
     ///
-    /// The first is the one that Java uses: it has the host's fully qualified name, and the realm to
-    /// which `krb5.conf` maps that name, or else the default realm. The others are fallbacks, with the
-    /// host name as it was given, or with the client's realm instead of the default realm.
+    /// The first is the one that Java uses: it has the host's fully qualified name, and the realm
+    /// to which `krb5.conf` maps that name, or else the default realm. The others are fallbacks,
+    /// with the host name as it was given, or with the client's realm instead of the default realm.
     async fn names_of_service(&self, host: &str, client_realm: &str) -> Vec<Principal> {
         let mut hosts = vec![host.to_owned()];
         if self.conf.completes_hosts() {
@@ -396,8 +399,8 @@ impl Login {
                 .ok()
                 .flatten()
                 .map(|full| full.trim_end_matches('.').to_ascii_lowercase());
-            // DNS responses are not authenticated, and a forged one could name an attacker's host. So
-            // the full name is used only if it is the given name with a domain appended.
+            // DNS responses are not authenticated, and a forged one could name an attacker's host.
+            // So the full name is used only if it is the given name with a domain appended.
             if let Some(full) = full
                 && full.starts_with(&format!("{host}."))
             {
@@ -430,8 +433,9 @@ impl Login {
         let mut granting = granting.clone();
         let trust_path = self.conf.realms_between(&granting.client.realm, &service.realm);
         for _ in 0..REALMS_MAX {
-            // Ask the KDC for which `granting` is valid: for the service's ticket if that KDC is the
-            // service's, and else for a ticket-granting ticket of a realm nearer to the service's.
+            // Ask the KDC for which `granting` is valid: for the service's ticket if that KDC is
+            // the service's, and else for a ticket-granting ticket of a realm nearer to the
+            // service's.
             let is_in_service_realm = granting.granting_realm() == Some(service.realm.as_str());
             let ticket = if is_in_service_realm {
                 let is_renewal = false;
@@ -495,7 +499,8 @@ impl Login {
             may_be_referred: !is_renewal,
         };
 
-        // A ticket-granting ticket is for `krbtgt/REALM`, which names the realm whose KDC accepts it.
+        // A ticket-granting ticket is for `krbtgt/REALM`, which names the realm whose KDC accepts
+        // it.
         let realm = granting.granting_realm().unwrap_or(&granting.server.realm);
         let failed = |cause: String| format!("no ticket for {server}: {cause}");
         let keys = std::slice::from_ref(&granting.key);

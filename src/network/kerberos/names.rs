@@ -120,14 +120,14 @@ impl Rule {
             return Ok(is_local.then(|| principal.parts[0].clone()));
         };
 
-        // The rule has the form `RULE:[parts:format](condition)s/pattern/replacement/`. It applies only
-        // to principals with `parts` components: `kafka/host@REALM` has two.
+        // The rule has the form `RULE:[parts:format](condition)s/pattern/replacement/`. It applies
+        // only to principals with `parts` components: `kafka/host@REALM` has two.
         if change.parts != principal.parts.len() {
             return Ok(None);
         }
 
-        // `base` is `format` with the realm for `$0` and the components for `$1`, `$2` and so on. The
-        // condition must match `base`, and the substitution turns `base` into the name.
+        // `base` is `format` with the realm for `$0` and the components for `$1`, `$2` and so on.
+        // The condition must match `base`, and the substitution turns `base` into the name.
         let base = change.fill_in(principal)?;
         let too_slow = || format!("the rule {} takes too long for {principal}", self.text);
         if let Some(condition) = &change.condition

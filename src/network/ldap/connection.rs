@@ -92,8 +92,8 @@ impl Connection {
             let LdapOp::ExtendedResponse(response) = connection.receive().await?.op else {
                 return Err(unexpected());
             };
-            // Bytes that were received after the response came in clear text. They are refused, because
-            // they would otherwise be read later as if TLS had protected them.
+            // Bytes that were received after the response came in clear text. They are refused,
+            // because they would otherwise be read later as if TLS had protected them.
             if response.res.code != LdapResultCode::Success || !connection.received.is_empty() {
                 return Err(outage(format!("StartTLS has failed: {:?}", response.res.code)));
             }
@@ -204,7 +204,8 @@ impl Connection {
     /// Returns all entries below `search.base` that have the object class of `search` and meet all
     /// `conditions` that are not `None`. Each has its name attribute and `extra_attributes`.
     ///
-    /// The entries are fetched in pages of `page_size`. More than [`GROUPS_MAX`] entries are an error.
+    /// The entries are fetched in pages of `page_size`. More than [`GROUPS_MAX`] entries are an
+    /// error.
     pub(super) async fn search(
         &mut self,
         search: &Search,
@@ -255,16 +256,17 @@ impl Connection {
         loop {
             let message = self.receive().await?;
             let code = match message.op {
-                // There are too many entries, which the caller reports. The page is still read to its
-                // end, so that the connection stays usable.
+                // There are too many entries, which the caller reports. The page is still read to
+                // its end, so that the connection stays usable.
                 LdapOp::SearchResultEntry(_) if entries.len() > GROUPS_MAX => continue,
                 LdapOp::SearchResultEntry(entry) => {
                     entries.push(entry);
                     continue;
                 }
                 LdapOp::SearchResultReference(target) => {
-                    // A referral to another server is not followed, so `was_referred` notes that entries
-                    // may be missing. Referrals to the directory's system partitions are harmless.
+                    // A referral to another server is not followed, so `was_referred` notes that
+                    // entries may be missing. Referrals to the directory's system partitions are
+                    // harmless.
                     let target = target.uris.concat().to_lowercase();
                     self.was_referred |= !SYSTEM_PARTS.iter().any(|part| target.contains(part));
                     continue;
@@ -280,8 +282,9 @@ impl Connection {
             });
             return match code {
                 Success => Ok(cookie.unwrap_or_default()),
-                // These are problems of one server, and say nothing about the user. After an `Outage`
-                // the user's cached groups still count, whereas an `Unusable` answer makes them void.
+                // These are problems of one server, and say nothing about the user. After an
+                // `Outage` the user's cached groups still count, whereas an `Unusable` answer makes
+                // them void.
                 Busy | Unavailable | Other | TimeLimitExceeded | OperationsError
                 | UnwillingToPerform => Err(Trouble::Outage(why)),
                 _ => Err(Trouble::Unusable(why)),

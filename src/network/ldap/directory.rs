@@ -191,16 +191,17 @@ impl Directory {
         (self.settings.refresh / 4).max(Duration::from_millis(1))
     }
 
-    /// Looks up the user `name`: first on the `reusable` connection if there is one, and then on one
-    /// server after the other, until one gives a usable answer or all have been tried. After a
+    /// Looks up the user `name`: first on the `reusable` connection if there is one, and then on
+    /// one server after the other, until one gives a usable answer or all have been tried. After a
     /// success, the connection is left in `reusable` for the next search.
     async fn look_up(
         &self,
         reusable: &mut Option<Connection>,
         name: &str,
     ) -> Result<Answer, Trouble> {
-        // Each `attempts.for_searches()` connects to the next server that has not been tried, and binds
-        // as the node's own account. `unusable` keeps the reason if a server's answer was of no use.
+        // Each `attempts.for_searches()` connects to the next server that has not been tried, and
+        // binds as the node's own account. `unusable` keeps the reason if a server's answer was of
+        // no use.
         let mut attempts = self.servers.attempts(&self.settings);
         let mut unusable = None;
         loop {
@@ -262,16 +263,17 @@ impl Directory {
         in_time(asking).await.map_err(|trouble| no_answer(name, &trouble))
     }
 
-    /// Caches the directory's answer about the user `name`. If it equals the cached answer, that one
-    /// counts as confirmed now. Otherwise it replaces the cached answer and ends its lease, and with
-    /// that the user's logins. Fails if the cache is full of users who are in use.
+    /// Caches the directory's answer about the user `name`. If it equals the cached answer, that
+    /// one counts as confirmed now. Otherwise it replaces the cached answer and ends its lease, and
+    /// with that the user's logins. Fails if the cache is full of users who are in use.
     fn store(&self, name: &str, answer: Answer) -> Result<Arc<CachedUser>, Failure> {
         let (entry, password) = answer;
         let mut users = self.users.lock();
         let now = Instant::now();
         let times = Times { confirmed: now, used: now, retry_at: None };
         // What is known about right and wrong passwords survives a change of the entry. But if the
-        // user has a new password, `note_version` forgets the wrong ones: one of them may be right now.
+        // user has a new password, `note_version` forgets the wrong ones: one of them may be right
+        // now.
         let passwords = users.get(name).map(|cached| cached.passwords.clone()).unwrap_or_default();
         passwords.note_version(&password);
 
@@ -311,8 +313,9 @@ impl Directory {
             return Err(refusal(why.to_owned()));
         }
 
-        // Use the cached entry of this user, if there is one, and else ask the directory. The cache is
-        // keyed by the directory's spelling of a name, which `spellings` has from earlier logins.
+        // Use the cached entry of this user, if there is one, and else ask the directory. The cache
+        // is keyed by the directory's spelling of a name, which `spellings` has from earlier
+        // logins.
         let spelled = self.spellings.lock().get(name).cloned().unwrap_or_else(|| name.to_owned());
         let usable = self.cached_user(&spelled).filter(|cached| {
             cached.entry.name == spelled && cached.entry.distinguished_name.is_some()
@@ -321,15 +324,17 @@ impl Directory {
             Some(cached) => cached,
             None => {
                 let (entry, password_state) = self.ask(name).await?;
-                // Called only for its error: an unknown or barred user is refused, and is not cached.
+                // Called only for its error: an unknown or barred user is refused, and is not
+                // cached.
                 bind_name(&entry, name)?;
                 self.store(&entry.name.clone(), (entry, password_state))?
             }
         };
 
         let mut is_right = self.check_password(&cached, name, password).await?;
-        // After a failed bind, `check_password` has looked the user up again. If the entry has changed,
-        // for example by moving to another distinguished name, try the password with the new entry.
+        // After a failed bind, `check_password` has looked the user up again. If the entry has
+        // changed, for example by moving to another distinguished name, try the password with the
+        // new entry.
         if let Some(newer) = self.cached_user(&cached.entry.name)
             && !is_right
             && newer.entry != cached.entry
@@ -383,8 +388,9 @@ impl Directory {
             return Ok(false);
         }
 
-        // Only one node of the cluster binds as this user at a time, so wait for the others: they may be
-        // about to learn that the password is wrong. There is no wait during an outage of the directory.
+        // Only one node of the cluster binds as this user at a time, so wait for the others: they
+        // may be about to learn that the password is wrong. There is no wait during an outage of
+        // the directory.
         let account_name = format!("ldap {}", entry.to_lowercase());
         let mut attempt =
             Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
@@ -419,9 +425,10 @@ impl Directory {
             |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
         hold_back(LOCKING_PAUSE);
 
-        // A failed bind does not prove the password wrong if the account is locked for a while, or if
-        // its entry has moved. Then the password is held back only for one refresh interval, and only on
-        // this node. Otherwise `is_refused` makes `attempt` tell all nodes when it is dropped.
+        // A failed bind does not prove the password wrong if the account is locked for a while, or
+        // if its entry has moved. Then the password is held back only for one refresh interval, and
+        // only on this node. Otherwise `is_refused` makes `attempt` tell all nodes when it is
+        // dropped.
         attempt.is_refused = bound == Bind::Wrong;
         if let Ok((latest, password_state)) = self.ask(&cached.entry.name).await {
             attempt.is_refused &=
@@ -447,11 +454,11 @@ impl Directory {
             .map_err(|trouble| (!matches!(trouble, Trouble::Outage(_)), trouble.text().to_owned()))
     }
 
-    /// Adds the directory's groups to the groups that a user's login has brought. The result has the
-    /// lease of the directory's answer, so the login ends when that answer changes.
+    /// Adds the directory's groups to the groups that a user's login has brought. The result has
+    /// the lease of the directory's answer, so the login ends when that answer changes.
     ///
-    /// `is_listed` says that the directory has checked the password, so the user must have an entry.
-    /// A user who has logged in by other means need not have one, but must not be barred.
+    /// `is_listed` says that the directory has checked the password, so the user must have an
+    /// entry. A user who has logged in by other means need not have one, but must not be barred.
     pub async fn member(&self, user: Principal, is_listed: bool) -> Result<Member, Failure> {
         let name = user.name();
         let cached = match self.cached_user(name) {
@@ -468,17 +475,17 @@ impl Directory {
         let groups = if entry.distinguished_name.is_some() && entry.name == name {
             let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
             let groups = Groups::new(names).map_err(refusal)?;
-            // "Partial" marks a list from which groups may be missing. The user could be in any group
-            // then, so the ACLs that deny something to any group apply.
+            // "Partial" marks a list from which groups may be missing. The user could be in any
+            // group then, so the ACLs that deny something to any group apply.
             if login_groups.is_partial() || entry.groups.is_partial() {
                 groups.partial()
             } else {
                 groups
             }
         } else {
-            // The user has no entry, or one with another spelling, since the directory ignores case and
-            // spaces. That may be another user, or an attempt to evade a denying ACL. So the entry's
-            // groups count for ACLs that deny, but grant nothing.
+            // The user has no entry, or one with another spelling, since the directory ignores case
+            // and spaces. That may be another user, or an attempt to evade a denying ACL. So the
+            // entry's groups count for ACLs that deny, but grant nothing.
             login_groups.clone().perhaps_in(&entry.groups)
         };
         Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
@@ -519,25 +526,26 @@ impl Directory {
         due.into_iter().map(|(_, user)| user).collect()
     }
 
-    /// Does the background work, and is to be called each second: ends the cached answers that are too
-    /// old, checks whether the servers can be reached, and renews the answers that are due.
+    /// Does the background work, and is to be called each second: ends the cached answers that are
+    /// too old, checks whether the servers can be reached, and renews the answers that are due.
     pub async fn refresh(&self) {
         // `due` also ends the answers that are too old, even while an earlier call still holds the
         // lock below and waits for the directory.
         let due = self.due();
         let Ok(mut last_probe) = self.renewing.try_lock() else { return };
-        // "Troubled" means that no server could be reached, or that the node's own account is refused.
-        // Logins do not wait for the directory during an outage, so look for its end here.
+        // "Troubled" means that no server could be reached, or that the node's own account is
+        // refused. Logins do not wait for the directory during an outage, so look for its end here.
         let mut connection = None;
         if self.servers.is_troubled() {
             connection = self.servers.attempts(&self.settings).for_searches().await.ok();
         }
 
-        // Keep the servers' health up to date with a connection that sends no password, and so cannot
-        // help to lock the node's account. That is needed in two cases:
-        // - The account is refused and the servers were away too. While its password is held back, the
-        //   attempt above does not connect, and would not notice that they are back.
-        // - No answer is due, so nothing else would contact them. Once per refresh interval is enough.
+        // Keep the servers' health up to date with a connection that sends no password, and so
+        // cannot help to lock the node's account. That is needed in two cases:
+        // - The account is refused and the servers were away too. While its password is held back,
+        //   the attempt above does not connect, and would not notice that they are back.
+        // - No answer is due, so nothing else would contact them. Once per refresh interval is
+        //   enough.
         let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
         if is_held_back
             || (due.is_empty()
@@ -568,8 +576,9 @@ impl Directory {
             }
             Ok(answer) => {
                 tracing::info!(user = name, "a user has changed in the directory; its logins end");
-                // Storing the new answer ends the lease of the old one. A barred user is dropped from
-                // the cache instead, and so is looked up at each login and is back once the bar is lifted.
+                // Storing the new answer ends the lease of the old one. A barred user is dropped
+                // from the cache instead, and so is looked up at each login and is back once the
+                // bar is lifted.
                 if answer.0.bar.is_some() || self.store(name, answer).is_err() {
                     self.end(name, cached);
                 }
@@ -582,8 +591,8 @@ impl Directory {
                 );
                 self.end(name, cached);
             }
-            // The node's own account is refused, or no server can be reached (`check` fails). Neither
-            // says anything about this user.
+            // The node's own account is refused, or no server can be reached (`check` fails).
+            // Neither says anything about this user.
             Err(Trouble::Refused(_)) => {}
             Err(Trouble::Outage(_)) if self.servers.check().is_err() => {}
             // Only this search has failed. Try it again later, so that it does not hold up the

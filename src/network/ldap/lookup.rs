@@ -119,9 +119,10 @@ fn primary_group(entry: &LdapSearchResultEntry) -> Option<String> {
 
 /// Looks up the user `name`, with its groups if the settings ask for them.
 ///
-/// A user that does not exist is no error, but gives an `Entry` without a distinguished name. If the
-/// user must not log in, the entry's `bar` has the reason. The second result is what the directory
-/// says about the user's password: when it last changed, and whether the account is locked.
+/// A user that does not exist is no error, but gives an `Entry` without a distinguished name. If
+/// the user must not log in, the entry's `bar` has the reason. The second result is what the
+/// directory says about the user's password: when it last changed, and whether the account is
+/// locked.
 pub(super) async fn user(
     connection: &mut Connection,
     settings: &Settings,
@@ -142,8 +143,8 @@ pub(super) async fn user(
     let password = matches.first().map(Password::from_entry).unwrap_or_default();
     match &matches[..] {
         // A user whom the filter leaves out gets no distinguished name, and so cannot log in with a
-        // password, but may still do so with an OAuth token. Find the entry without the filter, only
-        // to look up its groups below, so that the ACLs that deny those groups still apply.
+        // password, but may still do so with an OAuth token. Find the entry without the filter,
+        // only to look up its groups below, so that the ACLs that deny those groups still apply.
         [] if filter.is_some() && settings.groups.is_some() => {
             matches =
                 connection.search(users, settings.page_size, &[Some(&named)], &attributes).await?;
@@ -184,9 +185,9 @@ async fn groups(
 ) -> Result<Groups, Trouble> {
     static WARNINGS: LogRateLimit = LogRateLimit::new();
     let primary = entries.iter().filter_map(primary_group);
-    // The search conditions for the user's direct groups. A group may list the user by distinguished
-    // name or by a value made from the user's name. Active Directory does not list the members of a
-    // primary group, so that group is found by its security identifier (SID).
+    // The search conditions for the user's direct groups. A group may list the user by
+    // distinguished name or by a value made from the user's name. Active Directory does not list
+    // the members of a primary group, so that group is found by its security identifier (SID).
     let direct: Vec<_> = entries
         .iter()
         .map(|entry| entry.dn.clone())
@@ -214,8 +215,8 @@ async fn groups(
         groups => (groups?, None),
     };
 
-    // A search has met a referral to another server. Referrals are never followed, which leaves a gap
-    // if the operator has asked for them, and so counts on the groups there.
+    // A search has met a referral to another server. Referrals are never followed, which leaves a
+    // gap if the operator has asked for them, and so counts on the groups there.
     if connection.was_referred && settings.minds_referrals {
         gap =
             Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
@@ -237,8 +238,8 @@ fn listing(settings: &Settings, member: String) -> LdapFilter {
     LdapFilter::Equality(settings.members.attribute.clone(), member)
 }
 
-/// Collects the groups that meet one of the search conditions in `pending`, and then the groups that
-/// those are in, and so on. Each condition matches the groups of one member.
+/// Collects the groups that meet one of the search conditions in `pending`, and then the groups
+/// that those are in, and so on. Each condition matches the groups of one member.
 ///
 /// Only groups that pass the filter of the settings count. If `follows_any_group`, the way to them
 /// may lead through groups that do not pass it.
@@ -265,8 +266,8 @@ async fn collect_nested_groups(
             names.extend(group_names.into_iter().map(str::to_owned));
         }
 
-        // Each new group may itself be a member of further groups, so it adds a condition. To follow
-        // the groups outside the filter too, repeat the search without the filter.
+        // Each new group may itself be a member of further groups, so it adds a condition. To
+        // follow the groups outside the filter too, repeat the search without the filter.
         if follows_any_group && filter.is_some() {
             matches = connection.search(search, settings.page_size, &[Some(&batch)], &[]).await?;
         }

@@ -113,8 +113,8 @@ impl Attempts<'_> {
     /// Connects to the next server that answers, and binds as the node's own account for searches,
     /// if one is configured.
     ///
-    /// The account's password may have been rotated. So if it is refused, this tries once more, with
-    /// the setting's latest value.
+    /// The account's password may have been rotated. So if it is refused, this tries once more,
+    /// with the setting's latest value.
     pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
@@ -125,11 +125,12 @@ impl Attempts<'_> {
             let password = secret.value(dependency).await;
             let fingerprint = Fingerprint::new(&[PASSWORD, name, &password]);
             let account = Account { name, password: &password, fingerprint };
-            // `admit` fails if this password was refused lately, on this node or on another. It is then
-            // not sent again for a while, because failed binds lock the account.
+            // `admit` fails if this password was refused lately, on this node or on another. It is
+            // then not sent again for a while, because failed binds lock the account.
             let outcome = match self.admit(account) {
-                // This password was refused before, and may now be sent again, perhaps because another
-                // node has succeeded with a new one. If the setting has changed, use the new value.
+                // This password was refused before, and may now be sent again, perhaps because
+                // another node has succeeded with a new one. If the setting has changed, use the
+                // new value.
                 Ok(()) if dependency.is_refusing() && secret.has_replaced(&password).await => {
                     continue;
                 }
@@ -161,16 +162,17 @@ impl Attempts<'_> {
         while self.tried < addresses.len() {
             let index = (self.first + self.tried) % addresses.len();
             self.tried += 1;
-            // The next lookup begins with the `preferred` server. Set it before the attempt, so that if
-            // this lookup runs out of time, the next one skips the servers that have failed already.
+            // The next lookup begins with the `preferred` server. Set it before the attempt, so
+            // that if this lookup runs out of time, the next one skips the servers that have failed
+            // already.
             self.servers.preferred.store(index, Ordering::Relaxed);
             let server = &addresses[index];
             match self.open(server, account).await {
                 Err(Trouble::Outage(why)) => {
                     self.errors.push(format!("{}:{}: {why}", server.host, server.port));
                 }
-                // The server has answered. If it refuses the password, the other servers are not tried,
-                // because all of them count failed binds together.
+                // The server has answered. If it refuses the password, the other servers are not
+                // tried, because all of them count failed binds together.
                 outcome => {
                     self.has_connected = true;
                     self.servers.reached();
@@ -201,9 +203,10 @@ impl Attempts<'_> {
         let Account { name, password, fingerprint: credential } = account;
         let dependency = &self.servers.dependency;
 
-        // Failed binds lock the account, so only one bind runs at a time: the lock orders those of this
-        // node, and `wait_for_turn` those of the cluster. Then check that none of the earlier ones got
-        // this password refused. The lock also guards the time of the last look at the expiry.
+        // Failed binds lock the account, so only one bind runs at a time: the lock orders those of
+        // this node, and `wait_for_turn` those of the cluster. Then check that none of the earlier
+        // ones got this password refused. The lock also guards the time of the last look at the
+        // expiry.
         let mut expiry_looked_up = self.servers.binding.lock().await;
         let mut attempt = account.attempt();
         attempt.wait_for_turn().await;
@@ -236,7 +239,8 @@ impl Attempts<'_> {
                 dependency.refused(credential, LOCKING_PAUSE, &why);
                 Err(Trouble::Refused(why))
             }
-            // The server has not judged the password, so it is not held back. The next server is tried.
+            // The server has not judged the password, so it is not held back. The next server is
+            // tried.
             Bind::Barred => {
                 Err(Trouble::Outage(format!("the server does not let {name} bind now")))
             }

@@ -67,8 +67,9 @@ impl Accounts {
             return Err(Refusal::told("Authentication failed: password not specified"));
         }
 
-        // `digests` has an HMAC of each user's password. The password of an unknown user is compared
-        // with a dummy, so that the response time does not reveal that the user is unknown.
+        // `digests` has an HMAC of each user's password. The password of an unknown user is
+        // compared with a dummy, so that the response time does not reveal that the user is
+        // unknown.
         let stored = self.digests.get(user);
         let digest = stored.map_or(&[0; 32][..], AsRef::as_ref);
         let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();

@@ -153,8 +153,8 @@ pub fn explain(error: &io::Error) -> String {
         (Cause::RefusedByPeer, rustls::Error::AlertReceived(alert)) => {
             format!("the peer does not accept this side's certificate ({alert:?})")
         }
-        // Our own check has been handled above. So this error comes from the verifier of rustls, which
-        // serves only HTTPS clients that use the system's trust store.
+        // Our own check has been handled above. So this error comes from the verifier of rustls,
+        // which serves only HTTPS clients that use the system's trust store.
         (_, rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "the authority of the server's certificate is not in the trust store of the system"
                 .to_owned()

@@ -152,8 +152,8 @@ impl Loaded {
             && settings.filled("ssl.crl.location").is_none();
         let trust = Arc::new(trust_in(configured_authorities, settings, &mut files, clock)?);
 
-        // HTTPS with default settings is verified by the rules of browsers (webpki). All else is verified
-        // by `ServerCheck`, which follows Java's rules, as Kafka's clients do.
+        // HTTPS with default settings is verified by the rules of browsers (webpki). All else is
+        // verified by `ServerCheck`, which follows Java's rules, as Kafka's clients do.
         let browser = if is_for_https && has_default_trust {
             browser_verifier(trust.certificates())
         } else {

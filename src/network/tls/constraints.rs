@@ -9,9 +9,9 @@ use vltava_protocol::der::{self, Element, Reader};
 /// The most comparisons of names with constraints, for one authority and one certificate.
 const COMPARISONS_MAX: usize = 100_000;
 
-/// Checks the names of `certificate` against the name constraints of `authority`, which is above it in
-/// its chain. With `is_host`, the certificate's common name is checked as a host name too, unless it
-/// has alternative names of that kind.
+/// Checks the names of `certificate` against the name constraints of `authority`, which is above it
+/// in its chain. With `is_host`, the certificate's common name is checked as a host name too,
+/// unless it has alternative names of that kind.
 pub(super) fn check(
     authority: &Certificate<'_>,
     certificate: &Certificate<'_>,
@@ -95,8 +95,9 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
 
 /// Whether `name` is within `limit`, a constraint of the same kind. `None` if that cannot be decided.
 ///
-/// `in_part` matters for a wildcard name, which stands for many hosts. It is set for exclusions, where
-/// it is enough that one of those hosts is within the limit. For a permission, all of them must be.
+/// `in_part` matters for a wildcard name, which stands for many hosts. It is set for exclusions,
+/// where it is enough that one of those hosts is within the limit. For a permission, all of them
+/// must be.
 fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
     let text = |bytes: &[u8]| Some(std::str::from_utf8(bytes).ok()?.to_ascii_lowercase());
     Some(match name.tag {

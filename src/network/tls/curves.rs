@@ -87,8 +87,8 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     ) -> Result<(), InvalidSignature> {
         let Self(curve, hash, _) = self;
 
-        // The signature is a sequence of the two numbers r and s. The ECDSA crates want them side by
-        // side, each padded with zeros to the size of the curve.
+        // The signature is a sequence of the two numbers r and s. The ECDSA crates want them side
+        // by side, each padded with zeros to the size of the curve.
         let numbers = Reader::new(signature)
             .read(der::SEQUENCE)
             .and_then(|sequence| sequence.parts())
@@ -143,8 +143,8 @@ impl P521Key {
             curve if private.is_some() => {
                 !curve.content.is_empty() && alg_id::ECDSA_P521.ends_with(curve.content)
             }
-            // PKCS #8: the algorithm with the curve comes first. It is followed by a wrapped SEC1 key,
-            // whose second element is the private number.
+            // PKCS #8: the algorithm with the curve comes first. It is followed by a wrapped SEC1
+            // key, whose second element is the private number.
             algorithm => {
                 let sec1 = Reader::new(parts.read(der::OCTET_STRING)?.content);
                 private = sec1.flat_map(|key| key.inside()).nth(1);

@@ -234,8 +234,8 @@ fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Op
         return None;
     }
 
-    // Put the key together again. The private number is padded to the size of the curve, which is that
-    // of one coordinate: the public key is one byte and two coordinates.
+    // Put the key together again. The private number is padded to the size of the curve, which is
+    // that of one coordinate: the public key is one byte and two coordinates.
     let length = public.bits()?.len() / 2;
     let number = der::element(der::OCTET_STRING, &[&padded(number, length)?]);
     let public = der::element(der::field(1), &[public.whole]);

@@ -21,8 +21,8 @@ const DAMAGED: &str = "the key store is damaged";
 
 /// Reads a JKS store. Without a `password` its integrity is not checked.
 ///
-/// For a key store, `keys` is `Read` with the passwords to try on each private key. For a trust store
-/// it is `Skip`, and the private keys stay encrypted.
+/// For a key store, `keys` is `Read` with the passwords to try on each private key. For a trust
+/// store it is `Skip`, and the private keys stay encrypted.
 pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Result<Store, String> {
     // The file ends with a SHA-1 hash of the password, a fixed phrase, and all that precedes it.
     let (body, check) = bytes.split_last_chunk::<HASH>().ok_or(DAMAGED)?;

@@ -85,9 +85,9 @@ impl ExpiryReport {
         }
     }
 
-    /// Returns a finding for each certificate in one of the node's own chains that is not valid now, or
-    /// expires soon. The finding is `CertificateInvalid` if peers would refuse the chain because of that
-    /// certificate, and else only the warning `CertificateExpires`.
+    /// Returns a finding for each certificate in one of the node's own chains that is not valid
+    /// now, or expires soon. The finding is `CertificateInvalid` if peers would refuse the chain
+    /// because of that certificate, and else only the warning `CertificateExpires`.
     fn check_chain(
         &self,
         chain: &[CertificateDer<'_>],
@@ -106,8 +106,9 @@ impl ExpiryReport {
             let is_valid_now =
                 (certificate.not_before..=certificate.not_after).contains(&self.now_s);
             // An expired certificate need not break the chain: nodes and Java ignore the dates of a
-            // root, of a certificate in the trust store, and of one that the path to it does not need.
-            // For the last two, validate the chain against this node's trust store, as a peer would.
+            // root, of a certificate in the trust store, and of one that the path to it does not
+            // need. For the last two, validate the chain against this node's trust store, as a peer
+            // would.
             let is_harmless = is_valid_now
                 || (bytes != leaf && certificate.is_self_issued())
                 || trust.check(peer, leaf, others, now).is_ok();
@@ -131,7 +132,8 @@ impl ExpiryReport {
         let trusted = Vec::from_iter(
             trust.certificates().iter().filter_map(|bytes| Certificate::read(bytes)),
         );
-        // Nobody has chosen so many authorities by hand. In such a bundle, some have always just expired.
+        // Nobody has chosen so many authorities by hand. In such a bundle, some have always just
+        // expired.
         let is_bundle = trusted.len() > CHOSEN_MAX;
 
         let mut findings = Vec::new();
@@ -172,8 +174,9 @@ impl ExpiryReport {
         ))
     }
 
-    /// Converts all findings to problems for the node's health report: first those about certificates
-    /// and revocation lists, then those about changed files or settings that could not be loaded.
+    /// Converts all findings to problems for the node's health report: first those about
+    /// certificates and revocation lists, then those about changed files or settings that could not
+    /// be loaded.
     ///
     /// A problem's `strands` names the nodes that could not rejoin the cluster after a restart.
     pub fn problems(self) -> Vec<Problem> {
@@ -190,8 +193,8 @@ impl ExpiryReport {
             let mut finding = problem(code, &text, users);
             if code == Code::CertificateInvalid {
                 // The node works without its links to other clusters and its other outgoing
-                // connections. But with an invalid certificate on a listener for nodes, no node that
-                // restarts can connect again.
+                // connections. But with an invalid certificate on a listener for nodes, no node
+                // that restarts can connect again.
                 match role {
                     Role::Link | Role::Outbound => finding.severity = Severity::Attention,
                     Role::Listener => {}
@@ -205,7 +208,8 @@ impl ExpiryReport {
             let text = format!(
                 "changed certificates or security settings are refused, and the old ones stay in use: {why}"
             );
-            // A restart has no old certificates to fall back on, so it may fail on the refused ones.
+            // A restart has no old certificates to fall back on, so it may fail on the refused
+            // ones.
             let strands = (!allows_restart).then_some(AffectedNodes::Itself);
             problems.push(Problem { strands, ..problem(Code::RenewalRefused, &text, users) });
         }

@@ -226,8 +226,8 @@ pub(super) fn derive(
         [repeat_to_whole_blocks(salt, block), repeat_to_whole_blocks(password, block)].concat();
     let mut out = Vec::with_capacity(length);
 
-    // Each round yields one hash of output: that of a block of `purpose` bytes and the input, hashed
-    // `iterations` times in all.
+    // Each round yields one hash of output: that of a block of `purpose` bytes and the input,
+    // hashed `iterations` times in all.
     loop {
         let mut context = digest::Context::new(hash);
         context.update(&vec![purpose; block]);

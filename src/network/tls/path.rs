@@ -36,8 +36,9 @@ pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(
     Ok(())
 }
 
-/// Checks the authorities of a path, and the constraints that they set. `path` has the trust anchor,
-/// the intermediate authorities, and the peer's certificate, in that order. `now` is in seconds.
+/// Checks the authorities of a path, and the constraints that they set. `path` has the trust
+/// anchor, the intermediate authorities, and the peer's certificate, in that order. `now` is in
+/// seconds.
 pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<(), Refusal> {
     let [_, intermediates @ .., leaf] = path else {
         return Err(Refusal::new(Cause::UnknownAuthority, "the peer has no certificate"));
@@ -68,8 +69,8 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
             let is_host = false;
             constraints::check(authority, below, is_host).map_err(|why| refused(below, why))?;
         }
-        // If the server's host name is verified, the common name may serve as that name. It must then
-        // obey the constraints on host names too.
+        // If the server's host name is verified, the common name may serve as that name. It must
+        // then obey the constraints on host names too.
         let is_host = peer == Peer::NamedServer;
         constraints::check(authority, leaf, is_host).map_err(|why| refused(leaf, why))?;
     }

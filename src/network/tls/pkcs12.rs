@@ -48,8 +48,8 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Resu
     Ok(bags.into_store())
 }
 
-/// Returns the bytes in a `ContentInfo`, which is the wrapper around each part of the store. They are
-/// either plain, or are decrypted with `password`.
+/// Returns the bytes in a `ContentInfo`, which is the wrapper around each part of the store. They
+/// are either plain, or are decrypted with `password`.
 fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String> {
     let mut parts = info.inside();
     let kind = parts.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
@@ -70,8 +70,8 @@ fn content(info: &Element<'_>, password: Option<&str>) -> Result<Vec<u8>, String
     let mut parts = parts.read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
     parts.read(der::OBJECT_ID).ok_or(DAMAGED)?;
     let algorithm = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
-    // The encrypted bytes have the tag [0]. They are one string (the primitive form, 0x80), or come in
-    // pieces (the constructed form).
+    // The encrypted bytes have the tag [0]. They are one string (the primitive form, 0x80), or come
+    // in pieces (the constructed form).
     let data = match parts.read(0x80) {
         Some(whole) => whole.content.to_vec(),
         None => der::joined(parts.read(der::field(0)).ok_or(DAMAGED)?.content),
@@ -95,7 +95,8 @@ fn is_intact(mac: &Element<'_>, safe: &[u8], password: &str) -> Result<bool, Str
         let derivation = parts.read(der::SEQUENCE).ok_or(DAMAGED)?;
         let function =
             parts.read(der::SEQUENCE).and_then(|function| function.inside().read(der::OBJECT_ID));
-        // The last byte of the HMAC function's object id tells the hash, and thereby the key's length.
+        // The last byte of the HMAC function's object id tells the hash, and thereby the key's
+        // length.
         let (algorithm, length) = match function.ok_or(DAMAGED)?.content {
             [.., 9] => (hmac::HMAC_SHA256, 32),
             [.., 10] => (hmac::HMAC_SHA384, 48),
@@ -153,8 +154,8 @@ impl Bags {
         let attributes = Attributes::read(parts.read(der::SET));
 
         match (kind.strip_prefix(BAG), keys) {
-            // A trust store needs no private keys. They are only counted, because having keys decides
-            // which of the store's certificates are trusted.
+            // A trust store needs no private keys. They are only counted, because having keys
+            // decides which of the store's certificates are trusted.
             (Some([1 | 2]), Keys::Skip) => self.skipped += 1,
             (Some([1]), Keys::Read(_)) => {
                 self.keys.push((attributes.alias, value.content.to_vec()))

@@ -58,7 +58,8 @@ impl Revocations {
 
             for bytes in encoded_lists {
                 let list = List::read(path, bytes).map_err(explain)?;
-                // `next` is when the authority has promised the next list. An outdated list is still used.
+                // `next` is when the authority has promised the next list. An outdated list is
+                // still used.
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
                         "{KEY}={path}: the revocation list has been outdated since {}, but \

@@ -277,9 +277,10 @@ impl Loaded {
         };
 
         let mut config = builder.with_cert_resolver(identities.clone());
-        // A client resumes a TLS session with a ticket that this node has encrypted, so the node keeps
-        // no sessions, only the tickets' key. Resuming skips the check of the client's certificate. So
-        // each load creates a new key, lest a client resume with a certificate that is no longer trusted.
+        // A client resumes a TLS session with a ticket that this node has encrypted, so the node
+        // keeps no sessions, only the tickets' key. Resuming skips the check of the client's
+        // certificate. So each load creates a new key, lest a client resume with a certificate that
+        // is no longer trusted.
         config.ticketer = Ticketer::new().map_err(|error| error.to_string())?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -83,9 +83,9 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     Ok(versions)
 }
 
-/// Returns the cryptography of *ring* with the cipher suites of `ssl.cipher.suites`, in that order, or
-/// with all safe ones if that is empty. Unsupported names are left out with a warning, and are an
-/// error if no other remains.
+/// Returns the cryptography of *ring* with the cipher suites of `ssl.cipher.suites`, in that order,
+/// or with all safe ones if that is empty. Unsupported names are left out with a warning, and are
+/// an error if no other remains.
 fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = signature::provider();
     let configured = settings.list("ssl.cipher.suites");

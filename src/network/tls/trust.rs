@@ -78,8 +78,8 @@ impl Trust {
             Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged")
         })?;
 
-        // A certificate that is itself in the trust store is accepted, unless it is revoked. Consult the
-        // revocation lists of each trusted authority that has the name of its issuer.
+        // A certificate that is itself in the trust store is accepted, unless it is revoked.
+        // Consult the revocation lists of each trusted authority that has the name of its issuer.
         if self.certificates.contains(leaf) {
             let issuer = Name::normalize(&certificate.issuer);
             return self
@@ -98,8 +98,8 @@ impl Trust {
             .chain(others)
             .map(|sent| (Name::normalize(&sent.issuer), sent))
             .collect();
-        // The search counts the `signatures` that it verifies, to bound the work that a peer can cause,
-        // and keeps the reason for a `refusal` for the error below.
+        // The search counts the `signatures` that it verifies, to bound the work that a peer can
+        // cause, and keeps the reason for a `refusal` for the error below.
         let mut search =
             Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
         let mut issuers = self
@@ -176,8 +176,9 @@ impl<'a> Search<'a> {
                 earlier.subject.whole == next.subject.whole
                     && earlier.public_key.whole == next.public_key.whole
             };
-            // Skip an intermediate certificate that would make a cycle, or that is not an authority. The
-            // latter may belong to anybody, so its key must not be trusted to have signed another one.
+            // Skip an intermediate certificate that would make a cycle, or that is not an
+            // authority. The latter may belong to anybody, so its key must not be trusted to have
+            // signed another one.
             let is_useless =
                 !is_leaf && (!next.is_authority() || prefix.iter().any(is_same_as_next));
             if *issuer != subject || is_useless || !self.has_signed(last, next) {

@@ -54,8 +54,8 @@ impl AsyncRead for Buffered {
             return Poll::Ready(Ok(()));
         }
 
-        // Refill `ahead` from the socket. If the socket has run dry, free that buffer and go back to
-        // direct reads, so that an idle connection holds no extra memory.
+        // Refill `ahead` from the socket. If the socket has run dry, free that buffer and go back
+        // to direct reads, so that an idle connection holds no extra memory.
         if this.ahead.is_empty() && this.poll_fill(cx)?.is_pending() {
             this.ahead = BytesMut::new();
             this.has_more = false;

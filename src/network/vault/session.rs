@@ -162,15 +162,16 @@ impl Session {
 
         // There is no token yet, or Vault has denied the request with it.
         let token = match (self.log_in().await, denial) {
-            // The login has failed, but the old token is still valid, so its 403 came from a policy.
-            // Return that denial: otherwise a policy could not take away the access of a node that
-            // cannot log in again.
+            // The login has failed, but the old token is still valid, so its 403 came from a
+            // policy. Return that denial: otherwise a policy could not take away the access of a
+            // node that cannot log in again.
             (Err(_), Some((old, denial))) if self.look_up(old).await?.status == 200 => {
                 return Ok(denial);
             }
             (token, _) => token?,
         };
-        // With `Login::Token` the node does not log in, but is given a token, which is not its to revoke.
+        // With `Login::Token` the node does not log in, but is given a token, which is not its to
+        // revoke.
         if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
             // Revoke the replaced token, as far as possible. If a policy has caused the 403, that
             // token is still valid, and each attempt would leave another one behind.
@@ -179,8 +180,9 @@ impl Session {
 
         let answer = self.send(path, Some(&token), body).await?;
         if answer.status == 403 && self.settings.login == Login::Token {
-            // A given token may be invalid even after it was read again. `check_token` fails if the token
-            // has only run out or may soon be replaced, so that this 403 does not count as a decision.
+            // A given token may be invalid even after it was read again. `check_token` fails if the
+            // token has only run out or may soon be replaced, so that this 403 does not count as a
+            // decision.
             self.check_token(&token).await?;
         }
         Ok(answer)
@@ -237,8 +239,8 @@ impl Session {
         if is_login_due {
             self.state.lock().tried_at = Some(Instant::now());
             if !self.dependency.is_refusing() {
-                // Another program may have renewed the token meanwhile. Schedule a renewal if none is
-                // planned, because that also learns the token's remaining time.
+                // Another program may have renewed the token meanwhile. Schedule a renewal if none
+                // is planned, because that also learns the token's remaining time.
                 self.state.lock().renew_at.get_or_insert_with(Instant::now);
             }
             // A failure is reported through `dependency`.
@@ -318,8 +320,8 @@ impl Session {
         let _turn = self.logging_in.lock().await;
         let secret = self.secret().await?;
 
-        // `pause` is how long the credential is held back if Vault refuses it. Failed logins lock an
-        // AppRole, so its pause is long.
+        // `pause` is how long the credential is held back if Vault refuses it. Failed logins lock
+        // an AppRole, so its pause is long.
         let (body, pause) = match &self.settings.login {
             Login::Token => {
                 // Its lease is unknown, so it is due for renewal at once.
@@ -334,8 +336,8 @@ impl Session {
         let credential = Fingerprint::new(&[&self.settings.address, &path, &body.to_string()]);
         // Fails while this credential is held back after a refusal.
         self.dependency.admit(credential).map_err(Failure::Refused)?;
-        // So that they do not lock an AppRole together, the nodes log in one at a time and share their
-        // refusals. Setting `is_refused` below makes a refusal known to the other nodes.
+        // So that they do not lock an AppRole together, the nodes log in one at a time and share
+        // their refusals. Setting `is_refused` below makes a refusal known to the other nodes.
         let mut attempt = match &self.settings.login {
             Login::AppRole(role) => Some(self.attempt(role, &secret).await?),
             _ => None,
@@ -348,8 +350,8 @@ impl Session {
         }
         let token = answer.text("/auth/client_token").inspect_err(|failure| {
             if let Failure::Refused(why) = failure {
-                // Vault says 403 if it cannot reach Kubernetes, or has locked the role already. Neither
-                // shows that the credential is wrong, so the short pause applies.
+                // Vault says 403 if it cannot reach Kubernetes, or has locked the role already.
+                // Neither shows that the credential is wrong, so the short pause applies.
                 let pause = if answer.status == 403 { PAUSE } else { pause };
                 self.dependency.refused(credential, pause, why);
             }
@@ -410,8 +412,8 @@ impl Session {
         Ok(self.state.lock().endpoint.insert(Arc::new(made.for_logins())).clone())
     }
 
-    /// Sends one request with `token`, and records in `dependency` what the outcome says about Vault's
-    /// health. An error means that there is no answer.
+    /// Sends one request with `token`, and records in `dependency` what the outcome says about
+    /// Vault's health. An error means that there is no answer.
     async fn send(
         &self,
         path: &str,
@@ -437,8 +439,8 @@ impl Session {
         };
 
         let response = endpoint.call(&message, TIMEOUTS).await;
-        // `dead_since` is the time since which Vault has rejected the node's given token. Any outcome
-        // but a 403 interrupts that period, so that an outage does not count towards it.
+        // `dead_since` is the time since which Vault has rejected the node's given token. Any
+        // outcome but a 403 interrupts that period, so that an outage does not count towards it.
         if !response.as_ref().is_ok_and(|response| response.status == 403) {
             self.state.lock().dead_since = None;
         }
@@ -458,7 +460,8 @@ impl Session {
         let failure = failure(path, response.status, &json, &secrets);
 
         match (response.status, &failure) {
-            // With a given token there is no login, so any success shows that the token is accepted.
+            // With a given token there is no login, so any success shows that the token is
+            // accepted.
             (200, _) if self.settings.login == Login::Token => self.dependency.accepted(),
             // Vault works, whatever it has decided about this request.
             (200..300 | 404, _) | (_, Failure::Refused(_)) => self.dependency.answered(),
@@ -473,10 +476,11 @@ impl Session {
 /// Returns the failure that a response stands for if the caller needed a success: `Refused` for
 /// Vault's own 400 or 403, and `Unknown` for all else.
 ///
-/// Vault's error text is shortened to one line. It may quote the request, so `secrets` are taken out.
+/// Vault's error text is shortened to one line. It may quote the request, so `secrets` are taken
+/// out.
 fn failure(path: &str, status: u16, json: &Value, secrets: &[&str]) -> Failure {
-    // Vault's own errors have the field `errors`. A response without it may come from a proxy in front
-    // of Vault, and so says nothing about Vault's decision.
+    // Vault's own errors have the field `errors`. A response without it may come from a proxy in
+    // front of Vault, and so says nothing about Vault's decision.
     let Some(errors) = json.get("errors").and_then(Value::as_array) else {
         let hint = match status {
             300..400 => ": redirections are not followed, so name the active server",

@@ -45,12 +45,12 @@ impl Chunks {
         Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
     }
 
-    /// Returns the layout of a segment that is compressed, encrypted or both: where each chunk lies in
-    /// the stored object.
+    /// Returns the layout of a segment that is compressed, encrypted or both: where each chunk lies
+    /// in the stored object.
     ///
     /// The segment has `size` bytes, in chunks of `chunk_bytes`. `sizes` are the stored sizes of
-    /// compressed chunks, or `None` if the chunks are only encrypted. `piece_bytes` is the wanted size of
-    /// a download, and is rounded to whole chunks.
+    /// compressed chunks, or `None` if the chunks are only encrypted. `piece_bytes` is the wanted
+    /// size of a download, and is rounded to whole chunks.
     ///
     /// The numbers come from a manifest, so they are checked.
     pub(super) fn transformed(
@@ -59,8 +59,8 @@ impl Chunks {
         sizes: Option<&[u32]>,
         piece_bytes: u64,
     ) -> Result<Self, Error> {
-        // Limit the memory that one chunk needs. A large `chunk_bytes` does no harm if the segment is
-        // small, because a chunk is never larger than its segment.
+        // Limit the memory that one chunk needs. A large `chunk_bytes` does no harm if the segment
+        // is small, because a chunk is never larger than its segment.
         if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes.min(size.max(1))) {
             return Err(damaged(format!("chunks of {chunk_bytes} bytes cannot be read")));
         }
@@ -154,7 +154,8 @@ impl Chunks {
                 None => &*chunk,
             };
 
-            // `Longer` is the layout of chunks that are only encrypted, and `At` that of compressed ones.
+            // `Longer` is the layout of chunks that are only encrypted, and `At` that of compressed
+            // ones.
             let is_unpacked = match self.stored {
                 Stored::Longer(_) if chunk.len() == target.len() => {
                     target.copy_from_slice(chunk);

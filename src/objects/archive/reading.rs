@@ -59,8 +59,8 @@ impl Archive {
             // The wanted bytes, counted from the start of the piece.
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
 
-            // The reader seems to read sequentially if this piece was read ahead, or if the one before
-            // it is cached. Then it is worth downloading several pieces ahead.
+            // The reader seems to read sequentially if this piece was read ahead, or if the one
+            // before it is cached. Then it is worth downloading several pieces ahead.
             let previous = piece_key(key, chunks, number.saturating_sub(1));
             let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&previous));
             // A single lookup in a segment, as for an offset by time, reads only one piece ahead.

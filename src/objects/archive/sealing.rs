@@ -117,10 +117,11 @@ impl KeyRing {
         ))
     }
 
-    /// Encrypts ("wraps") a segment's data key for its manifest, with the operator's active RSA key.
+    /// Encrypts ("wraps") a segment's data key for its manifest, with the operator's active RSA
+    /// key.
     ///
-    /// If the topic has a `master` key, the data key is first split into two shares that XOR to it. The
-    /// master key wraps one share, and the RSA key the other. `aad` is the segment's additional
+    /// If the topic has a `master` key, the data key is first split into two shares that XOR to it.
+    /// The master key wraps one share, and the RSA key the other. `aad` is the segment's additional
     /// authenticated data for AES-GCM, in base64.
     fn wrap(
         &self,
@@ -138,7 +139,8 @@ impl KeyRing {
             let wrapped = masters.wrap(name, &aad, &share).map_err(Error::Refused)?;
             key = xor(key, share);
             master_share = Some((name.to_owned(), STANDARD.encode(wrapped)));
-            // Append `+master` to the key's id, so that other programs do not take a share for the key.
+            // Append `+master` to the key's id, so that other programs do not take a share for the
+            // key.
             id += SPLIT;
         }
 

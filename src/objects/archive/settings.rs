@@ -355,7 +355,8 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
         place,
         region: Some(keys.needed("storage.s3.region")?),
         endpoint,
-        // Virtual-hosted style has the bucket's name in the host, and path style has it in the path.
+        // Virtual-hosted style has the bucket's name in the host, and path style has it in the
+        // path.
         is_virtual: Some(keys.flag("storage.s3.path.style.access.enabled")? != Some(true)),
         keys: read_source(keys)?,
         storage_class: storage_class.filter(|class| class != "STANDARD"),
@@ -363,11 +364,12 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     })
 }
 
-/// Reads where the access keys for S3 come from: the settings themselves, a file, or else a provider,
-/// which looks for them in one or more places. At most one of the three may be configured.
+/// Reads where the access keys for S3 come from: the settings themselves, a file, or else a
+/// provider, which looks for them in one or more places. At most one of the three may be
+/// configured.
 ///
-/// The settings may also give the URL at which the role of a container or an instance hands out keys.
-/// That URL is then the only source.
+/// The settings may also give the URL at which the role of a container or an instance hands out
+/// keys. That URL is then the only source.
 fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
     let id = "storage.aws.access.key.id";
     let secret = "storage.aws.secret.access.key";
@@ -392,8 +394,8 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         }
     }
 
-    // `origins` are the places in which a provider looks for keys. `Source::First` uses the first of
-    // them that has any.
+    // `origins` are the places in which a provider looks for keys. `Source::First` uses the first
+    // of them that has any.
     let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
         (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
         (None, Some(file), None) => (Source::File(file.into()), &[][..]),
@@ -407,7 +409,8 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
         _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
     };
 
-    // A URL is accepted only if there is no second one, and if the provider would look at that role.
+    // A URL is accepted only if there is no second one, and if the provider would look at that
+    // role.
     match addresses.pop() {
         None => Ok(source),
         Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
@@ -457,9 +460,11 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
     Ok(Some(KeyFiles { active, pairs }))
 }
 
-/// Applies the settings of the caches to `limits`, which keeps its defaults for those that are absent.
+/// Applies the settings of the caches to `limits`, which keeps its defaults for those that are
+/// absent.
 ///
-/// In these settings −1 means unlimited. The second argument of `limit` is the value used in that case.
+/// In these settings −1 means unlimited. The second argument of `limit` is the value used in that
+/// case.
 fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> {
     // Also accepts the setting names of the first releases of Aiven's plug-in.
     for (old, new) in [

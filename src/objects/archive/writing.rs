@@ -54,9 +54,10 @@ impl Archive {
     /// Uploads a segment, and returns its stored size with its custom metadata. After a failure it
     /// tries to remove what it has written.
     ///
-    /// The batches normally come from the segment's file. That of a diskless topic has only references
-    /// to batches, so the caller passes a `feed`, which returns the bytes for a range of the segment.
-    /// If `master` names a master key, an encrypted remote segment can be read only with that key.
+    /// The batches normally come from the segment's file. That of a diskless topic has only
+    /// references to batches, so the caller passes a `feed`, which returns the bytes for a range of
+    /// the segment. If `master` names a master key, an encrypted remote segment can be read only
+    /// with that key.
     pub async fn copy_fed(
         &self,
         segment: SegmentUpload,
@@ -116,8 +117,9 @@ impl Shared {
         feed: Option<Feed>,
         master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
-        // Refuse a segment or an index that is too large to be read back. Positions in a segment have 31
-        // bits. The 64 bytes leave room for the nonce and the tag that encryption adds to an index.
+        // Refuse a segment or an index that is too large to be read back. Positions in a segment
+        // have 31 bits. The 64 bytes leave room for the nonce and the tag that encryption adds to
+        // an index.
         let has_large_index = segment
             .indexes()
             .into_iter()
@@ -162,12 +164,14 @@ impl Shared {
         let log = segment.log.clone();
         let chunk_bytes = self.settings.chunk_bytes;
         let indexes = segment.indexes().map(Option::<&Bytes>::cloned);
-        // The manifest lists the size of every compressed chunk. With too many, store them uncompressed.
+        // The manifest lists the size of every compressed chunk. With too many, store them
+        // uncompressed.
         let may_compress = segment.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
 
-        // Prepare on a blocking thread: making the key and encrypting the indexes take CPU time, and the
-        // choice of compression may read the disk. `wrapped` is the segment's new data key in the
-        // encrypted form that its manifest stores. `Packing` says how the chunks are transformed.
+        // Prepare on a blocking thread: making the key and encrypting the indexes take CPU time,
+        // and the choice of compression may read the disk. `wrapped` is the segment's new data key
+        // in the encrypted form that its manifest stores. `Packing` says how the chunks are
+        // transformed.
         let prepared = aside(move || {
             let (key, wrapped) = shared
                 .keys
@@ -200,8 +204,8 @@ impl Shared {
         Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
 
-    /// Uploads the segment's records, compressed and encrypted as `packing` says. They come from `feed`
-    /// if there is one, and else from the segment's file.
+    /// Uploads the segment's records, compressed and encrypted as `packing` says. They come from
+    /// `feed` if there is one, and else from the segment's file.
     ///
     /// Returns the size of the object, and those of its chunks if they are compressed.
     async fn write_log(
@@ -214,7 +218,8 @@ impl Shared {
         let chunk_bytes = self.settings.chunk_bytes;
         let mut step = self.settings.piece_bytes;
         if packing.compresses || packing.key.is_some() {
-            // Chunks are compressed and encrypted one by one, so each step must consist of whole chunks.
+            // Chunks are compressed and encrypted one by one, so each step must consist of whole
+            // chunks.
             step = chunk_bytes * (step / chunk_bytes).max(1);
         }
 

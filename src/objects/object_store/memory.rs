@@ -144,12 +144,13 @@ impl Memory {
         self.attempt_or(None, work)
     }
 
-    /// Makes one attempt at a request, which `work` carries out. Injects the configured faults at random:
-    /// a delay, an unreachable store, a busy store, a "forgetful" store, and a lost response.
+    /// Makes one attempt at a request, which `work` carries out. Injects the configured faults at
+    /// random: a delay, an unreachable store, a busy store, a "forgetful" store, and a lost
+    /// response.
     ///
-    /// "Forgetful" stands for a proxy that answers with status 200 in the store's place, so that `work`
-    /// is not done. `misread` is the result that a real client would take such an answer for, or `None`
-    /// if it would notice.
+    /// "Forgetful" stands for a proxy that answers with status 200 in the store's place, so that
+    /// `work` is not done. `misread` is the result that a real client would take such an answer
+    /// for, or `None` if it would notice.
     fn attempt_or<'a, T: Send + 'a>(
         &'a self,
         misread: Option<T>,

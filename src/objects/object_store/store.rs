@@ -214,8 +214,9 @@ impl Store {
 
     /// Lists the objects and folders below `prefix`, page by page.
     ///
-    /// The store is sent the prefix `asked`. That is `prefix`, or `prefix` without its leading slashes for
-    /// a store that drops them from all keys. The returned keys begin with `prefix` in either case.
+    /// The store is sent the prefix `asked`. That is `prefix`, or `prefix` without its leading
+    /// slashes for a store that drops them from all keys. The returned keys begin with `prefix` in
+    /// either case.
     async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
         let mut listing = Page::default();
         for _ in 0..PAGES_MAX {
@@ -252,8 +253,8 @@ impl Store {
     /// counts as deleted.
     ///
     /// The keys go in batches, and `repeat` retries each request while the store is unavailable. A
-    /// successful request may still report single keys as failed because the store was busy. Those are
-    /// tried again in later rounds.
+    /// successful request may still report single keys as failed because the store was busy. Those
+    /// are tried again in later rounds.
     pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
         let mut left = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {

@@ -68,8 +68,8 @@ impl Upload {
         // `tag` is the store's receipt for the part, which is needed to complete the upload.
         let (tag, proof) =
             store.repeat(key, size, &|| part(&*store.backend, so_far, &body)).await?;
-        // If the store's answer does not prove that it has exactly these bytes, remember their range and
-        // hash. They are read back and compared when the upload is complete.
+        // If the store's answer does not prove that it has exactly these bytes, remember their
+        // range and hash. They are read back and compared when the upload is complete.
         if proof == Proof::NeedsReading {
             let hash = receipt::hashing(&body, receipt::sha256).await?;
             self.unproven.push((begun.size..begun.size + size, hash));

@@ -154,8 +154,8 @@ pub fn from_ber(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Converts the BER element at the start of `rest` to DER, and moves `rest` past it. Returns `None` if
 /// the element is malformed, or is nested more than `depth` levels deep.
 ///
-/// BER allows two forms that DER does not, and this rewrites both: an element that is ended by a marker
-/// instead of having a length, and an octet string that is made of pieces.
+/// BER allows two forms that DER does not, and this rewrites both: an element that is ended by a
+/// marker instead of having a length, and an octet string that is made of pieces.
 fn convert(rest: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     let tag = *rest.first()?;
     let is_constructed = tag & CONSTRUCTED != 0;

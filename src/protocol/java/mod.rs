@@ -107,7 +107,8 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
         }
     }
 
-    // Pad or cut the fraction to three digits, which are milliseconds. It has the sign of the seconds.
+    // Pad or cut the fraction to three digits, which are milliseconds. It has the sign of the
+    // seconds.
     let fraction = fraction.unwrap_or_default();
     let millis: i64 = format!("{fraction:0<3}").get(..3)?.parse().ok()?;
     let is_negative = seconds.is_some_and(|seconds| seconds.starts_with('-'));

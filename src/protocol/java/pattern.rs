@@ -131,7 +131,8 @@ fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
     let letter = rest.chars().next()?;
     let behind = &rest[letter.len_utf8()..];
     match letter {
-        // In Java these classes match only ASCII, whereas in `fancy-regex` they would match Unicode.
+        // In Java these classes match only ASCII, whereas in `fancy-regex` they would match
+        // Unicode.
         'd' => out.push_str("[0-9]"),
         'D' => out.push_str("[^0-9]"),
         'w' => out.push_str("[0-9A-Za-z_]"),
@@ -185,7 +186,8 @@ fn translate_escape<'a>(rest: &'a str, out: &mut String) -> Option<&'a str> {
             out.push('\\');
             out.push(letter);
         }
-        // Java refuses a backslash before any other letter. Before another character it only quotes.
+        // Java refuses a backslash before any other letter. Before another character it only
+        // quotes.
         other if other.is_ascii_alphabetic() => return None,
         other => push_literal(out, other),
     }

@@ -381,12 +381,14 @@ impl Link {
         Ok(())
     }
 
-    /// Checks the settings for the case that the source opens the connections, because the destination
-    /// cannot reach it. Each side then has a link of its own:
+    /// Checks the settings for the case that the source opens the connections, because the
+    /// destination cannot reach it. Each side then has a link of its own:
     ///
-    /// - The destination's link has [`OPENED_BY`]: the principal whose incoming connections it uses.
-    /// - The source's link, the offer, has [`OFFER_LISTENER`], the listener that serves the destination
-    ///   over those connections, and [`OFFER_USER`], the only principal that is served there.
+    /// - The destination's link has [`OPENED_BY`]: the principal whose incoming connections it
+    ///   uses.
+    /// - The source's link, the offer, has [`OFFER_LISTENER`], the listener that serves the
+    ///   destination over those connections, and [`OFFER_USER`], the only principal that is served
+    ///   there.
     fn check_opening(&self) -> Result<(), String> {
         for key in [OPENED_BY, OFFER_USER] {
             let Some(user) = self.get(key) else { continue };
@@ -407,8 +409,8 @@ impl Link {
             ));
         }
 
-        // Refuse settings that belong to the other side. An offer copies nothing, so of the settings
-        // `mirror.*` it has only its own two, and `OWNER`, which the brokers set.
+        // Refuse settings that belong to the other side. An offer copies nothing, so of the
+        // settings `mirror.*` it has only its own two, and `OWNER`, which the brokers set.
         for key in self.settings.keys().map(String::as_str) {
             if is_opened_by_source && key.starts_with("ssl.") {
                 return Err(format!(

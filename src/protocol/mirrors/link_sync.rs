@@ -97,9 +97,9 @@ pub struct SyncStatus {
 
 /// A line for each kind of metadata, with the time of day and the outcome of its last sync.
 impl fmt::Display for SyncStatus {
-    /// Writes the status for people: the principal with whose rights the sync changes this cluster's
-    /// metadata, and then a line for each part, with the time of day of its last round, its counts, and
-    /// the failure if there was one.
+    /// Writes the status for people: the principal with whose rights the sync changes this
+    /// cluster's metadata, and then a line for each part, with the time of day of its last round,
+    /// its counts, and the failure if there was one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "The sync writes as {}.", self.owner)?;
         if self.parts.is_empty() {
@@ -115,8 +115,9 @@ impl fmt::Display for SyncStatus {
             write!(f, "{name:<8}  {hour:02}:{minute:02}:{second:02} UTC  ")?;
 
             match part {
-                // `Offers` is the part at a source that opens the connections to the destination. It
-                // copies nothing, and uses the same two fields to count the destination's brokers.
+                // `Offers` is the part at a source that opens the connections to the destination.
+                // It copies nothing, and uses the same two fields to count the destination's
+                // brokers.
                 Part::Offers => {
                     write!(f, "{copied} of the destination's {seen} brokers take connections")?
                 }

@@ -341,13 +341,13 @@ impl Stored {
         Self { keep, proposed: None, failure: None, ..self }
     }
 
-    /// Encodes the state that the metadata stores for a mirrored partition, as `name=value` lines. A field
-    /// that is `None` gets no line.
+    /// Encodes the state that the metadata stores for a mirrored partition, as `name=value` lines.
+    /// A field that is `None` gets no line.
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        // A pending truncation: the end and the start of the part of the log that is kept, and whether
-        // the link's settings allow it. `proposed` is the point from which a failed partition could
-        // continue if a recovery truncated it there.
+        // A pending truncation: the end and the start of the part of the log that is kept, and
+        // whether the link's settings allow it. `proposed` is the point from which a failed
+        // partition could continue if a recovery truncated it there.
         put(&mut text, "keep", self.keep.map(Point::text));
         put(&mut text, "keep.from", self.keep_from);
         put(&mut text, "may.cut", self.may_cut.then_some(true));
@@ -355,8 +355,8 @@ impl Stored {
 
         // In this order: how many of the source's first offsets local retention had deleted at a
         // graceful stop, a time up to which all records of a compacted topic had arrived, where the
-        // records of the last truncation are set aside, the first offset known to have arrived without
-        // its masked fields, and why mirroring has failed.
+        // records of the last truncation are set aside, the first offset known to have arrived
+        // without its masked fields, and why mirroring has failed.
         put(&mut text, "expired", self.expired);
         put(&mut text, "caught.up.at", self.caught_up_at);
         put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
@@ -364,9 +364,10 @@ impl Stored {
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
 
         if let Some(stop) = &self.stop {
-            // Mirroring has stopped at `stop.at`, and batches from `own_epoch` on are this cluster's own.
-            // The stop aborts the open transactions, each listed as `PRODUCER_ID@FIRST_OFFSET`. It is
-            // "sealed" once the markers that it writes are committed.
+            // Mirroring has stopped at `stop.at`, and batches from `own_epoch` on are this
+            // cluster's own. The stop aborts the open transactions, each listed as
+            // `PRODUCER_ID@FIRST_OFFSET`. It is "sealed" once the markers that it writes are
+            // committed.
             let listed: Vec<_> = stop
                 .aborted
                 .iter()

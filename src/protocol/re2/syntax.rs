@@ -43,8 +43,8 @@ const CATEGORIES: [(char, &str); 7] = [
 /// The translator consumes `rest`, the text that is left, and appends the translation to `out`.
 pub(super) fn translate(expression: &str) -> Result<String, &'static str> {
     let mut translator = Translator { rest: expression, out: String::new(), names: Vec::new() };
-    // RE2/J refuses a repetition that follows another one, as in `a**`. So each arm below yields whether
-    // it has translated a repetition.
+    // RE2/J refuses a repetition that follows another one, as in `a**`. So each arm below yields
+    // whether it has translated a repetition.
     let mut after_repetition = false;
     while let Some(next) = translator.rest.chars().next() {
         after_repetition = match next {
@@ -275,7 +275,8 @@ impl<'a> Translator<'a> {
         }
 
         // A general category is a capital with an optional second letter, such as `L` or `Lu`.
-        // `CATEGORIES` has each capital with the letters that may follow it. A longer name is a script.
+        // `CATEGORIES` has each capital with the letters that may follow it. A longer name is a
+        // script.
         let is_category = CATEGORIES.iter().any(|(letter, others)| {
             let second = name.strip_prefix(*letter);
             second.is_some_and(|rest| rest.is_empty() || (rest.len() == 1 && others.contains(rest)))
@@ -342,8 +343,8 @@ impl<'a> Translator<'a> {
         u32::from_str_radix(digits, 16).map_err(|_| BAD_ESCAPE)
     }
 
-    /// Translates a class in brackets, such as `[^a-z\d]`. `push` writes each character by its code, so
-    /// that the `regex` crate cannot take it for one of its own operators within classes.
+    /// Translates a class in brackets, such as `[^a-z\d]`. `push` writes each character by its
+    /// code, so that the `regex` crate cannot take it for one of its own operators within classes.
     fn class(&mut self) -> Result<(), &'static str> {
         self.take(1);
         self.out.push('[');

@@ -146,10 +146,10 @@ impl Child {
 
     /// Describes a child actor that runs on the thread which `host` returns at each start.
     ///
-    /// `make` builds the actor anew for every start. The actor must keep the `DeathWatch` that it is
-    /// given, because dropping that tells the supervisor of the actor's end. `mailbox` is the actor's
-    /// capacity for messages. `handle` is kept pointing to the running actor, so that others can reach it
-    /// across restarts.
+    /// `make` builds the actor anew for every start. The actor must keep the `DeathWatch` that it
+    /// is given, because dropping that tells the supervisor of the actor's end. `mailbox` is the
+    /// actor's capacity for messages. `handle` is kept pointing to the running actor, so that
+    /// others can reach it across restarts.
     ///
     /// By default the child is always restarted, and has five seconds to stop.
     pub fn on<A>(
@@ -165,8 +165,8 @@ impl Child {
         let make = Arc::new(make);
         let handle_to_set = handle.clone();
         let handle_to_clear = handle.clone();
-        // The supervisor calls `start` for each start of the child, and `clear` when it has ended. All
-        // that it keeps of a running child is the address to which it can send `Stop`.
+        // The supervisor calls `start` for each start of the child, and `clear` when it has ended.
+        // All that it keeps of a running child is the address to which it can send `Stop`.
         let start = move |watch| {
             let make = Arc::clone(&make);
             let addr = launch(host(), mailbox, move || make(watch));
@@ -247,8 +247,8 @@ where
     };
 
     match thread {
-        // If the arbiter's thread has ended, it drops the closure. That drops the `DeathWatch` in `make`,
-        // which reports the child's death to the supervisor.
+        // If the arbiter's thread has ended, it drops the closure. That drops the `DeathWatch` in
+        // `make`, which reports the child's death to the supervisor.
         Some(arbiter) => {
             arbiter.spawn_fn(run);
         }

@@ -260,14 +260,15 @@ impl Supervisor {
         }
     }
 
-    /// Takes the next step of the supervisor's shutdown, and is called again whenever a child has stopped.
+    /// Takes the next step of the supervisor's shutdown, and is called again whenever a child has
+    /// stopped.
     ///
-    /// Children stop in the reverse order of their start. So this asks the last live child to stop. If
-    /// that child is marked `together`, those directly before it that are marked too stop with it, up to
-    /// `TOGETHER_MAX` at a time. Once no child is alive, the supervisor ends.
+    /// Children stop in the reverse order of their start. So this asks the last live child to stop.
+    /// If that child is marked `together`, those directly before it that are marked too stop with
+    /// it, up to `TOGETHER_MAX` at a time. Once no child is alive, the supervisor ends.
     fn stop_next_children(&mut self, ctx: &mut Context<Self>) {
-        // During a shutdown, children that have stopped are removed from `slots`. So this loop stays
-        // short however many children there were.
+        // During a shutdown, children that have stopped are removed from `slots`. So this loop
+        // stays short however many children there were.
         let mut stopping = 0;
         let mut all_may_stop_together = true;
         let mut to_ask = Vec::new();
@@ -276,8 +277,8 @@ impl Supervisor {
                 State::Stopped | State::Offline => continue,
                 State::Stopping | State::Running => all_may_stop_together &= slot.spec.together,
             }
-            // The first live child found stops in any case. Another joins it only if it and all those
-            // found so far are marked `together`.
+            // The first live child found stops in any case. Another joins it only if it and all
+            // those found so far are marked `together`.
             if (stopping > 0 && !all_may_stop_together) || stopping == TOGETHER_MAX {
                 break;
             }
@@ -309,9 +310,9 @@ impl Supervisor {
         // Make the child's handle point to no actor.
         (slot.spec.clear)();
 
-        // `removal` is set if somebody has asked to remove the child, and has the callers that wait for
-        // that. `ending` is set while the whole supervisor shuts down. In both cases the child will not
-        // start again, so `forget` drops its slot.
+        // `removal` is set if somebody has asked to remove the child, and has the callers that wait
+        // for that. `ending` is set while the whole supervisor shuts down. In both cases the child
+        // will not start again, so `forget` drops its slot.
         let removal = slot.removal.take();
         if removal.is_some() {
             self.status.remove(id);
@@ -344,12 +345,12 @@ impl Supervisor {
         }
     }
 
-    /// Handles a child that ended without being asked to stop. `failed` says that it panicked or reported
-    /// a failure.
+    /// Handles a child that ended without being asked to stop. `failed` says that it panicked or
+    /// reported a failure.
     ///
     /// 1. A child that is only restarted on a panic, and has ended normally, stays stopped.
-    /// 2. Otherwise the child is restarted, unless its policy is `Never` or there have been too many
-    ///    restarts lately.
+    /// 2. Otherwise the child is restarted, unless its policy is `Never` or there have been too
+    ///    many restarts lately.
     /// 3. Otherwise it stays offline. If it has an `on_give_up` callback, that is told. If not, the
     ///    supervisor itself ends.
     fn on_died(&mut self, id: u64, failed: bool, ctx: &mut Context<Self>) {

@@ -158,14 +158,14 @@ impl System for Linux {
         const SYSTEM_TIME: usize = 12;
         const THREADS: usize = 17;
         const START_TIME: usize = 19;
-        // The time of the machine's boot, from which the process's start time is computed. It is read only
-        // once: if `/proc/stat` lacks it, the substitute can vary by a second between readings, and a
-        // changed start time would look like a restart.
+        // The time of the machine's boot, from which the process's start time is computed. It is
+        // read only once: if `/proc/stat` lacks it, the substitute can vary by a second between
+        // readings, and a changed start time would look like a restart.
         static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
         let stat = text("/proc/self/stat");
         let traffic = text("/proc/self/io");
-        // The second field is the program's name in parentheses, which may itself contain spaces and
-        // parentheses. So split after the last `)`. What follows is the third field of proc(5).
+        // The second field is the program's name in parentheses, which may itself contain spaces
+        // and parentheses. So split after the last `)`. What follows is the third field of proc(5).
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let field = |index: usize| fields.split_whitespace().nth(index)?.parse::<f64>().ok();
         let seconds = |index| Some(field(index)? / rustix::param::clock_ticks_per_second() as f64);

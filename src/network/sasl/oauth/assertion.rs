@@ -56,11 +56,11 @@ struct Template {
 }
 
 impl Assertions {
-    /// Reads and checks the settings, and the files that they name. Returns either a source of ready
-    /// assertions from a file, or a signer that makes them from a private key.
+    /// Reads and checks the settings, and the files that they name. Returns either a source of
+    /// ready assertions from a file, or a signer that makes them from a private key.
     ///
-    /// Each file must be on the operator's list of allowed files (`allowed_file`), and is read again
-    /// whenever it changes (`Watched`).
+    /// Each file must be on the operator's list of allowed files (`allowed_file`), and is read
+    /// again whenever it changes (`Watched`).
     pub(super) fn load(settings: Lookup<'_>) -> Result<Self, String> {
         if setting(settings, FILE).is_some() {
             let path = allowed_file(settings, FILE)?;

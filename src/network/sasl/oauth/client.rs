@@ -229,8 +229,8 @@ impl Form {
             });
         }
 
-        // Without assertions, the id and the secret go into a header for basic authentication. As in
-        // Kafka, they and the scope are URL-encoded only if the setting below asks for it.
+        // Without assertions, the id and the secret go into a header for basic authentication. As
+        // in Kafka, they and the scope are URL-encoded only if the setting below asks for it.
         let required = |key: &str, value: Option<String>| {
             value.ok_or_else(|| format!("The OAuth configuration option {key} value is required"))
         };
@@ -392,7 +392,8 @@ impl Credentials {
         headers.extend(self.form.authorization.as_deref().map(|proof| ("Authorization", proof)));
 
         let body = self.form.body(now_ms).map_err(RequestError::Final)?;
-        // `admit` fails while these credentials are held back after a refusal. It knows them by a hash.
+        // `admit` fails while these credentials are held back after a refusal. It knows them by a
+        // hash.
         let credential = self.form.fingerprint(&self.endpoint.url, &body);
         self.dependency.admit(credential).map_err(RequestError::Final)?;
 

@@ -80,8 +80,8 @@ impl KeyWait {
 impl Fetched {
     /// Creates a cache for the keys at `endpoint`, which are to be fetched every `refresh`.
     ///
-    /// If another listener has a cache for the same URL, the new one starts with that cache's keys, so
-    /// that it can check tokens before its first fetch. From then on the two are independent.
+    /// If another listener has a cache for the same URL, the new one starts with that cache's keys,
+    /// so that it can check tokens before its first fetch. From then on the two are independent.
     pub(super) fn shared(endpoint: Endpoint, refresh: Duration) -> Arc<Self> {
         static CACHES: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
         let mut caches = CACHES.lock();
@@ -91,7 +91,8 @@ impl Fetched {
             .filter_map(Weak::upgrade)
             .find(|cache| cache.endpoint.url == endpoint.url);
 
-        // The keys are taken over with the time at which they were received, so they keep their age.
+        // The keys are taken over with the time at which they were received, so they keep their
+        // age.
         let inherited_since = other.as_ref().and_then(|other| other.received_at());
         let keys = other.map(|other| other.keys()).unwrap_or_default();
         let cached = CachedKeys { keys, inherited_since, ..CachedKeys::default() };

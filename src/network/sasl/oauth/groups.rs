@@ -71,8 +71,9 @@ impl GroupsClaim {
         let wrong = || format!("the claim {} is neither a text nor a list of texts", self.name);
         let (first, rest) = self.path.split_first().ok_or_else(wrong)?;
 
-        // In place of more than 200 groups, Entra ID sends a link in `_claim_names`, or `hasgroups`.
-        // Such a token is refused: treating it as one without groups would evade their denying ACLs.
+        // In place of more than 200 groups, Entra ID sends a link in `_claim_names`, or
+        // `hasgroups`. Such a token is refused: treating it as one without groups would evade their
+        // denying ACLs.
         let links = jwt.claim("_claim_names");
         let has_link = [first, &self.name]
             .iter()
@@ -99,8 +100,8 @@ impl GroupsClaim {
         match claim {
             None => Ok(Groups::default()),
             Some(Value::String(text)) => {
-                // Some providers send a single group as a text, and its name may contain the delimiter.
-                // So the whole text counts as a group too, besides its pieces.
+                // Some providers send a single group as a text, and its name may contain the
+                // delimiter. So the whole text counts as a group too, besides its pieces.
                 let whole = (text.len() <= GROUP_BYTES_MAX).then_some(text.as_str());
                 Groups::new(text.split(&self.delimiter).chain(whole).map(str::trim))
             }

@@ -55,11 +55,11 @@ impl Keys {
         Ok(Self(keys.iter().filter_map(Key::parse).collect()))
     }
 
-    /// Checks that one of the keys has signed the token. If the token names its key, by id (`kid`) or
-    /// else by certificate thumbprint (`x5t`), only matching keys are tried.
+    /// Checks that one of the keys has signed the token. If the token names its key, by id (`kid`)
+    /// or else by certificate thumbprint (`x5t`), only matching keys are tried.
     ///
-    /// The error is `UnknownKey` if newer keys of the issuer might make the token valid, and `Wrong`
-    /// if they cannot.
+    /// The error is `UnknownKey` if newer keys of the issuer might make the token valid, and
+    /// `Wrong` if they cannot.
     pub(super) fn check(&self, jwt: &Jwt<'_>) -> Result<(), NoProof> {
         let wrong = |why: String| Err(NoProof::Wrong(why));
         if jwt.is_critical() {

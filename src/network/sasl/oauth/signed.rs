@@ -53,8 +53,8 @@ impl Validator {
             Address::Http(url) => {
                 let refresh_ms =
                     number(settings, "sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?;
-                // The module's options hold the TLS settings. `for_logins` ignores `HTTP_PROXY`, since
-                // a proxy could replace keys that come over plain HTTP.
+                // The module's options hold the TLS settings. `for_logins` ignores `HTTP_PROXY`,
+                // since a proxy could replace keys that come over plain HTTP.
                 let endpoint = Endpoint::new(url, &module.options)?.for_logins();
                 Source::Http(Fetched::shared(endpoint, Duration::from_millis(refresh_ms)))
             }
@@ -83,8 +83,8 @@ impl Validator {
         Self { rules: Some(rules), ..self }
     }
 
-    /// Validates a token's signature and then its claims: times, audience, issuer, scope and subject.
-    /// Returns its principal name and expiration time.
+    /// Validates a token's signature and then its claims: times, audience, issuer, scope and
+    /// subject. Returns its principal name and expiration time.
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         let keys = match &self.keys {
@@ -93,12 +93,13 @@ impl Validator {
         };
         keys.check(&jwt).map_err(|error| match error {
             NoProof::Wrong(why) => BadToken::from(why),
-            // If the issuer may have newer keys, this asks for a fetch and makes the error temporary.
+            // If the issuer may have newer keys, this asks for a fetch and makes the error
+            // temporary.
             NoProof::UnknownKey => self.refuse_unknown_key(&jwt),
         })?;
 
-        // With the options of Strimzi's plug-in, its rules for the claims replace Kafka's. They also
-        // stop trusting keys that the issuer has not sent again within `key_life`.
+        // With the options of Strimzi's plug-in, its rules for the claims replace Kafka's. They
+        // also stop trusting keys that the issuer has not sent again within `key_life`.
         if let Some(rules) = &self.rules {
             if matches!(&self.keys, Source::Http(fetched) if fetched.is_older_than(rules.key_life))
             {

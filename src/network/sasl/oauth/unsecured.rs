@@ -91,7 +91,8 @@ impl Validator {
         {
             return Err(BadToken {
                 is_temporary: false,
-                // With this field the client is told `insufficient_scope`, and the scopes that it needs.
+                // With this field the client is told `insufficient_scope`, and the scopes that it
+                // needs.
                 scope: Some(format!("[{}]", self.required_scope.join(", "))),
                 cause: format!("the token lacks the scope {missing}"),
             });

@@ -82,11 +82,11 @@ impl Keys {
         Some(credential)
     }
 
-    /// Makes a fake credential for `name`, which no password matches. An unknown user is sent its salt
-    /// and iterations, and must not be able to tell them from real ones.
+    /// Makes a fake credential for `name`, which no password matches. An unknown user is sent its
+    /// salt and iterations, and must not be able to tell them from real ones.
     ///
-    /// So the credential is derived from the name and from `model`, any real user's credential. That
-    /// makes it look real, and the same at every attempt and on all brokers.
+    /// So the credential is derived from the name and from `model`, any real user's credential.
+    /// That makes it look real, and the same at every attempt and on all brokers.
     fn fake_credential(
         &self,
         mechanism: Mechanism,
@@ -103,8 +103,9 @@ impl Keys {
         });
 
         let is_text = model.salt.iter().all(u8::is_ascii_alphanumeric);
-        // The salt is a keyed hash of the name, and is sent to anybody. It is not made with the server
-        // key itself, because signatures by that key are what authenticates the server to clients.
+        // The salt is a keyed hash of the name, and is sent to anybody. It is not made with the
+        // server key itself, because signatures by that key are what authenticates the server to
+        // clients.
         let key = mechanism.hmac(&model.server_key, b"salts of unknown users");
         let random = mechanism.hmac(&key, name.as_bytes());
 
@@ -144,8 +145,8 @@ impl Keys {
             };
         }
 
-        // With a delegation token, the user name is the token's id. A real token gets the salt and the
-        // iterations of `fake`, so that the answer does not reveal which tokens exist.
+        // With a delegation token, the user name is the token's id. A real token gets the salt and
+        // the iterations of `fake`, so that the answer does not reveal which tokens exist.
         let token = users.token(user).filter(|token| now_ms < token.expires_at_ms);
         let credential =
             token.and_then(|token| Some((self.token_credential(mechanism, user, &fake)?, token)));
@@ -182,9 +183,9 @@ impl Keys {
         let salt = STANDARD.encode(&credential.salt);
         let answer = format!("r={nonce},s={salt},i={}", credential.iterations);
 
-        // The client's signature (by the stored key) and the server's (by the server key) both cover
-        // all three messages. Hash the first two now, so that their texts need not be kept. `bare` is
-        // the client's message without its GS2 header.
+        // The client's signature (by the stored key) and the server's (by the server key) both
+        // cover all three messages. Hash the first two now, so that their texts need not be kept.
+        // `bare` is the client's message without its GS2 header.
         let signatures = [&credential.stored_key, &credential.server_key].map(|key| {
             let mut signature =
                 hmac::Context::with_key(&hmac::Key::new(mechanism.algorithm(), key));

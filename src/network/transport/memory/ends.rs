@@ -51,8 +51,9 @@ pub struct Writer {
 }
 
 impl Reader {
-    /// Ready when bytes or the end of the stream have arrived. Fails if the connection was reset, or if
-    /// this end's host has died since it made the connection, even if the host has been restarted.
+    /// Ready when bytes or the end of the stream have arrived. Fails if the connection was reset,
+    /// or if this end's host has died since it made the connection, even if the host has been
+    /// restarted.
     pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let arrival = {
@@ -72,8 +73,8 @@ impl Reader {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
 
-                // Register the waker even if the timer below is set too: the connection may be reset
-                // before the next bytes arrive.
+                // Register the waker even if the timer below is set too: the connection may be
+                // reset before the next bytes arrive.
                 pipe.await_bytes(cx);
                 if is_cut {
                     return Poll::Pending;

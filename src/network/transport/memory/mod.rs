@@ -252,10 +252,12 @@ impl Host {
         self.establish(to)
     }
 
-    /// Establishes a simulated connection from this host to `to`, at the moment when the connect request
-    /// arrives there. Returns the client's end, and queues the server's end for the listener to accept.
+    /// Establishes a simulated connection from this host to `to`, at the moment when the connect
+    /// request arrives there. Returns the client's end, and queues the server's end for the
+    /// listener to accept.
     ///
-    /// The connection is refused if the other host is down, nothing listens, or the backlog is full.
+    /// The connection is refused if the other host is down, nothing listens, or the backlog is
+    /// full.
     fn establish(&self, to: SocketAddr) -> io::Result<Stream> {
         let mut state = self.network.0.lock();
         let Some(Presence::Up(incarnation)) = state.hosts.get(&to.ip()).copied() else {
@@ -277,7 +279,8 @@ impl Host {
         let server_host = Self { network: self.network.clone(), ip: to.ip(), incarnation };
         // The client's port is made up from the pipe's number.
         let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
-        // The server's end reads the pipe `request` and writes `response`, and the client's the reverse.
+        // The server's end reads the pipe `request` and writes `response`, and the client's the
+        // reverse.
         let accepted = Stream::new(&server_host, request, response);
         if let Some(backlog) = state.listeners.get_mut(&to) {
             backlog.waiting.push_back((accepted, peer));

@@ -111,8 +111,9 @@ impl Disk {
         }
     }
 
-    /// Reads a byte range of a cache file, or all of it, and verifies the checksums of the blocks that
-    /// it touches. `stored` is the cache's record of the file: its number, length and checksums.
+    /// Reads a byte range of a cache file, or all of it, and verifies the checksums of the blocks
+    /// that it touches. `stored` is the cache's record of the file: its number, length and
+    /// checksums.
     pub(super) fn read(&self, stored: &Stored, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let range = range.unwrap_or(0..stored.len);
         // A checksum covers a whole block, so widen the range to whole blocks.
@@ -124,7 +125,8 @@ impl Disk {
         // Disables the kernel's read-ahead: those pages would be dropped unread.
         advise(&*file, Advice::Random);
         read_exact_at(&*file, &mut bytes, start)?;
-        // Drop what was read from the page cache, which is to be left to the newest records of local logs.
+        // Drop what was read from the page cache, which is to be left to the newest records of
+        // local logs.
         advise(&*file, Advice::DontNeed);
 
         let expected = &stored.checksums[(start / BLOCK_BYTES) as usize..];

@@ -259,10 +259,11 @@ impl Cache {
     }
 
     /// Begins to read `range` of an entry, or all of it: finds the entry in memory, on the disk or
-    /// among the running downloads. If it is in none of them, starts the download that `source` makes.
+    /// among the running downloads. If it is in none of them, starts the download that `source`
+    /// makes.
     ///
-    /// Never waits: the result only says where the entry will come from. That is `Nowhere` if too many
-    /// downloads are pending already, and completing the read then fails.
+    /// Never waits: the result only says where the entry will come from. That is `Nowhere` if too
+    /// many downloads are pending already, and completing the read then fails.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: Key,
@@ -274,8 +275,9 @@ impl Cache {
         let state = &mut *guard;
 
         let mut new_download = None;
-        // Look on the disk even if memory has the entry, because `get` marks its file as recently used.
-        // Memory has one LRU cache each for pieces, indexes and manifests, which `key.lru()` selects.
+        // Look on the disk even if memory has the entry, because `get` marks its file as recently
+        // used. Memory has one LRU cache each for pieces, indexes and manifests, which `key.lru()`
+        // selects.
         let stored = state.files.get(&key, now).cloned();
         let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
             Place::Memory(value.clone())
@@ -351,7 +353,8 @@ impl Cache {
                 },
                 Place::Download(mut outcome) => {
                     let ended =
-                    // The channel holds `None` until the download ends. It closes if the task is dropped.
+                    // The channel holds `None` until the download ends. It closes if the task is
+                    // dropped.
                         outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
                     match ended {
                         Some(result) => break result?,
@@ -397,8 +400,8 @@ impl Cache {
             if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
         let room = self.limits.memory.max(usable_disk_bytes) / 3;
         let bytes = ENTRY_BYTES_MIN.max(end - start);
-        // `ahead` lists the pieces that were read ahead and that no reader has reached yet. Those older
-        // than `AHEAD_MS` stop counting against the cap.
+        // `ahead` lists the pieces that were read ahead and that no reader has reached yet. Those
+        // older than `AHEAD_MS` stop counting against the cap.
         state.ahead.shrink(u64::MAX, now - AHEAD_MS);
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
@@ -434,12 +437,13 @@ impl Cache {
         let mut running = DownloadGuard { cache: self.clone(), key, number, has_turn: false };
         self.worker.spawn(async move {
             let cache = running.cache.clone();
-            // A "lane" is a semaphore with one permit per MiB of memory for downloads. Pieces have one,
-            // and manifests and indexes another, so that small downloads never wait for large ones.
+            // A "lane" is a semaphore with one permit per MiB of memory for downloads. Pieces have
+            // one, and manifests and indexes another, so that small downloads never wait for large
+            // ones.
             let lane = if key.is_piece() { 0 } else { 1 };
             let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
-            // The minimum bounds the number of concurrent downloads. The maximum lets a download that
-            // exceeds the whole budget run at all.
+            // The minimum bounds the number of concurrent downloads. The maximum lets a download
+            // that exceeds the whole budget run at all.
             let turn =
                 cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));
             let outcome = match timeout(TURN_MAX, turn).await {

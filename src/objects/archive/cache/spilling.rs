@@ -77,8 +77,9 @@ impl Cache {
         Some(Write { key, number, bytes: bytes.clone(), evicted })
     }
 
-    /// Writes a downloaded entry to the disk, after deleting the files that `plan_write` has evicted to
-    /// make room for it. The new file is removed again if its entry was forgotten meanwhile.
+    /// Writes a downloaded entry to the disk, after deleting the files that `plan_write` has
+    /// evicted to make room for it. The new file is removed again if its entry was forgotten
+    /// meanwhile.
     pub(super) async fn write_file(self: Arc<Self>, write: Write) {
         let Write { key, number, bytes, evicted } = write;
         // The size with which the file counts against the disk's limit.
@@ -93,8 +94,8 @@ impl Cache {
 
         let mut state = self.state.lock();
         state.writing_bytes -= weight;
-        // The entry may have been forgotten during the write, and even been downloaded again. So the
-        // file is wanted only if `writing` still lists this download's number for the key.
+        // The entry may have been forgotten during the write, and even been downloaded again. So
+        // the file is wanted only if `writing` still lists this download's number for the key.
         let is_wanted = state.writing.get(&key) == Some(&number);
         if is_wanted {
             state.writing.remove(&key);

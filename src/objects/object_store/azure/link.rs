@@ -99,8 +99,8 @@ fn watch_expiry(access: &Access) -> Option<Arc<Dependency>> {
 }
 
 impl Link {
-    /// Checks the settings, and prepares the connection to the container: its path on the server, and
-    /// the source of tokens if the account has neither key nor SAS token. Sends nothing.
+    /// Checks the settings, and prepares the connection to the container: its path on the server,
+    /// and the source of tokens if the account has neither key nor SAS token. Sends nothing.
     pub(super) fn new(settings: &Settings, variables: &Variables) -> Result<Self, String> {
         let (container, prefix) = http::split_place(&settings.place);
         let url = &settings.account.url;
@@ -108,8 +108,9 @@ impl Link {
         let base = url.path().trim_end_matches('/');
         let container = encoded(container);
 
-        // At Azure the endpoint needs no path, but the portal shows it with the container at its end,
-        // so that is accepted. At an emulator the endpoint's path is the account, and must be kept.
+        // At Azure the endpoint needs no path, but the portal shows it with the container at its
+        // end, so that is accepted. At an emulator the endpoint's path is the account, and must be
+        // kept.
         let is_azure = url.host().contains(".blob.");
         if is_azure && !base.is_empty() && base != format!("/{container}") {
             return Err(format!("the endpoint {url} names another container than {container}"));
@@ -142,8 +143,9 @@ impl Link {
         format!("{}{}/{}", self.server.endpoint.url.origin(), self.path, encoded(&self.prefix))
     }
 
-    /// Sends a request. If the store does not accept its authorization, sends it once more: with a new
-    /// bearer token, or else dated by the store's clock, since a wrong date makes a signature invalid.
+    /// Sends a request. If the store does not accept its authorization, sends it once more: with a
+    /// new bearer token, or else dated by the store's clock, since a wrong date makes a signature
+    /// invalid.
     ///
     /// A busy store, or a response from a proxy, is a failure. Any other response is returned, with
     /// `refusal` as the error text that the caller can use if it does not like the status.

@@ -139,10 +139,11 @@ impl Gcs {
 
     /// Sends a request, and once more with a new token if the store answers 401.
     ///
-    /// A busy store is a failure. Any other response is returned, with `refusal` as the error text that
-    /// the caller can use if it does not like the status.
+    /// A busy store is a failure. Any other response is returned, with `refusal` as the error text
+    /// that the caller can use if it does not like the status.
     async fn send(&self, call: Call) -> Result<Answer, Failure> {
-        // The id of an upload's session is a secret like the token, so both are hidden in error texts.
+        // The id of an upload's session is a secret like the token, so both are hidden in error
+        // texts.
         let (_, query) = call.path.split_once('?').unwrap_or_default();
         let session = http::parameter(query, "upload_id").unwrap_or_default();
         let mut may_repeat = true;
@@ -160,8 +161,8 @@ impl Gcs {
             let response =
                 http::send(endpoint, call.method, &call.path, &headers, body, call.answer_max)
                     .await?;
-            // Note that the store has answered: one that never has gets fewer retries. A web page does
-            // not count, because it comes from a proxy.
+            // Note that the store has answered: one that never has gets fewer retries. A web page
+            // does not count, because it comes from a proxy.
             if !response.body.trim_ascii_start().starts_with(b"<") {
                 self.server.note_answer();
             }
@@ -263,8 +264,8 @@ impl Backend for Gcs {
         })
     }
 
-    /// Makes one attempt to read an object, or a range of it, of at most `bytes_max`. A range beyond the
-    /// object's end is empty.
+    /// Makes one attempt to read an object, or a range of it, of at most `bytes_max`. A range
+    /// beyond the object's end is empty.
     fn get<'a>(
         &'a self,
         key: &'a str,
@@ -291,7 +292,8 @@ impl Backend for Gcs {
                 },
                 // Whoever may not list the bucket gets 403 for a missing object too.
                 _ if answer::may_be_missing(response) => Ok(Found::Denied(answer.refusal)),
-                // A bare 404 may come from a gateway, so a listing must confirm that the object is missing.
+                // A bare 404 may come from a gateway, so a listing must confirm that the object is
+                // missing.
                 _ if self.shows_absence(key, response).await? => Ok(Found::Missing),
                 _ => Err(self.failure(answer).into()),
             }

@@ -46,16 +46,18 @@ impl Gcs {
         call
     }
 
-    /// Sends the next chunk of an upload, and resends the rest of it while the store takes only a part.
+    /// Sends the next chunk of an upload, and resends the rest of it while the store takes only a
+    /// part.
     ///
-    /// The receipt's tag is the CRC-32C of the whole upload so far. The caller keeps it in `upload`, and
-    /// the next chunk continues from it.
+    /// The receipt's tag is the CRC-32C of the whole upload so far. The caller keeps it in
+    /// `upload`, and the next chunk continues from it.
     pub(super) async fn send_chunk(
         &self,
         upload: &MultipartUpload,
         body: Bytes,
     ) -> Result<Receipt, Failure> {
-        // A `Summary` is a size and a CRC-32C: `before` of all earlier chunks, and `after` with this one.
+        // A `Summary` is a size and a CRC-32C: `before` of all earlier chunks, and `after` with
+        // this one.
         let before = uploaded(upload);
         let chunk = summary(&body).await?;
         let crc = crc_fast::checksum_combine(
@@ -76,11 +78,13 @@ impl Gcs {
             let last = after.size.saturating_sub(1);
             call.headers.push(("content-range", format!("bytes {start}-{last}/{total}")));
             if upload.is_ending {
-                // With the checksum of the whole object, the store refuses it if it has other bytes.
+                // With the checksum of the whole object, the store refuses it if it has other
+                // bytes.
                 call.headers.push(after.header());
             }
             let answer = self.send(call).await?;
-            // `INCOMPLETE` is status 308, which comes with the number of bytes that the store has so far.
+            // `INCOMPLETE` is status 308, which comes with the number of bytes that the store has
+            // so far.
             match (answer.response.status, answer::received(&answer.response)) {
                 // The store has the whole chunk, and waits for the next.
                 (INCOMPLETE, Some(size)) if size == after.size && !upload.is_ending => break,
@@ -95,8 +99,8 @@ impl Gcs {
                 {
                     break;
                 }
-                // The session is gone at the last chunk. An earlier attempt whose answer was lost may
-                // have completed it, so go on: `check_object` later verifies the object.
+                // The session is gone at the last chunk. An earlier attempt whose answer was lost
+                // may have completed it, so go on: `check_object` later verifies the object.
                 (410, _) if upload.is_ending => break,
                 (404, _) if upload.is_ending && answer::is_json_error(&answer.response) => break,
                 // The session is gone before its end, so another attempt cannot help.

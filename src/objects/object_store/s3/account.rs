@@ -53,8 +53,9 @@ pub(super) fn amazon(service: &str, region: &str) -> String {
 /// latter wins. `variable` looks up the environment. A missing file is no error.
 fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
     let mut profile = Profile::new();
-    // A pod that gets its keys from a role needs no profile. Its `HOME` may be another user's, so an
-    // unreadable file there must not be an error. These variables show that there is such a role.
+    // A pod that gets its keys from a role needs no profile. Its `HOME` may be another user's, so
+    // an unreadable file there must not be an error. These variables show that there is such a
+    // role.
     let roles = [
         "AWS_WEB_IDENTITY_TOKEN_FILE",
         "AWS_CONTAINER_CREDENTIALS_FULL_URI",

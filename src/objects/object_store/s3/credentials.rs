@@ -146,12 +146,12 @@ async fn renew(
 }
 
 impl Source {
-    /// Reads the access keys, or the role that hands them out, from local files and variables. It is
-    /// called again whenever the keys are renewed.
+    /// Reads the access keys, or the role that hands them out, from local files and variables. It
+    /// is called again whenever the keys are renewed.
     ///
-    /// A `Chain` lists several places (`origins`) to look in. This narrows it for good to the first place
-    /// that has anything. Otherwise a later call that finds a profile being rewritten would fall back to
-    /// the machine's role, and so change the node's identity.
+    /// A `Chain` lists several places (`origins`) to look in. This narrows it for good to the first
+    /// place that has anything. Otherwise a later call that finds a profile being rewritten would
+    /// fall back to the machine's role, and so change the node's identity.
     fn read(&mut self, variables: &Variables, region: &str) -> Result<Given, String> {
         let Chain { origins, address } = match self {
             Self::Fixed(keys) => return Ok(Given::Keys(keys.clone())),
@@ -163,8 +163,8 @@ impl Source {
         let settings_have_keys = false;
         let account = Account::read(variables, settings_have_keys)?;
         let address = address.as_ref();
-        // A profile with `role_arn` asks for another identity than the machine's, so do not fall back to
-        // the machine's role. That does not apply if the role is the only place to look in.
+        // A profile with `role_arn` asks for another identity than the machine's, so do not fall
+        // back to the machine's role. That does not apply if the role is the only place to look in.
         let assumes_other_role = origins.len() > 1 && account.setting(&[], "role_arn").is_some();
         let boxed = |role| Given::MachineRole(Box::new(role));
 

@@ -51,8 +51,8 @@ impl Identity {
         body: Option<&str>,
     ) -> Result<Vec<(&'static str, String)>, String> {
         let variables: Variables = Arc::new(|name| std::env::var(name).ok());
-        // Look for credentials in the same places as for S3. The region is the one in the host's name,
-        // or else the configured one.
+        // Look for credentials in the same places as for S3. The region is the one in the host's
+        // name, or else the configured one.
         let (credentials, region) =
             self.credentials_for(server.host_name(), &[service], Origin::FOR_NODES, &variables)?;
         let keys = credentials.keys().await.map_err(|error| error.to_string())?;

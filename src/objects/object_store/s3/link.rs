@@ -124,9 +124,9 @@ pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, 
 }
 
 impl Address {
-    /// Works out where requests for the bucket in `region` go: the server, and the bucket's path on it.
-    /// Without a configured endpoint, that is Amazon's server for the region. This may block, to read
-    /// the file with the CA certificates.
+    /// Works out where requests for the bucket in `region` go: the server, and the bucket's path on
+    /// it. Without a configured endpoint, that is Amazon's server for the region. This may block,
+    /// to read the file with the CA certificates.
     fn route(&self, region: &str) -> Result<Route, String> {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
         let wrong = || {
@@ -145,8 +145,8 @@ impl Address {
             ));
         }
 
-        // Some stores show their users an address with the bucket at its end. Take it off, because it
-        // is added again below.
+        // Some stores show their users an address with the bucket at its end. Take it off, because
+        // it is added again below.
         let base = url.path().trim_end_matches('/');
         let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
         // The bucket goes either into the host name (virtual-hosted style) or into the path.
@@ -175,8 +175,8 @@ fn fits_into_host(bucket: &str, url: &Url) -> bool {
 }
 
 impl Link {
-    /// Prepares the connection to a bucket. Sends nothing. What the settings leave open comes from AWS's
-    /// environment variables, and then from the AWS profile.
+    /// Prepares the connection to a bucket. Sends nothing. What the settings leave open comes from
+    /// AWS's environment variables, and then from the AWS profile.
     pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
         // If the settings have keys of their own, the default profile is not read: it may belong to
         // another store.
@@ -271,8 +271,8 @@ impl Link {
                 return Err(Error::Unavailable(why).into());
             }
 
-            // A store that has never answered gets fewer retries. The keys are noted so that they can be
-            // blanked out of error texts, which may quote the request.
+            // A store that has never answered gets fewer retries. The keys are noted so that they
+            // can be blanked out of error texts, which may quote the request.
             self.has_answered.store(true, Ordering::Relaxed);
             *self.latest_keys.lock() = Some(keys.clone());
             if is_busy(&answer) {
@@ -342,8 +342,8 @@ impl Link {
             && (self.sends_headers.load(Ordering::Relaxed) || answer::is_message(answer))
     }
 
-    /// Signs a request and sends it. A body gets the checksum header that `call` asks for, except that
-    /// with `needs_md5` a PUT gets MD5.
+    /// Signs a request and sends it. A body gets the checksum header that `call` asks for, except
+    /// that with `needs_md5` a PUT gets MD5.
     async fn send_once(
         &self,
         route: &Route,

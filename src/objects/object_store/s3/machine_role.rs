@@ -22,9 +22,9 @@ pub(super) enum MachineRole {
 impl MachineRole {
     /// Returns the container's role, if a setting or the variables name the address of its keys.
     ///
-    /// `base` is the address from the settings, and wins over the full URI in the variables. A relative
-    /// URI in the variables is appended to it. A `Named` is a value together with the name of its setting
-    /// or variable, for error messages.
+    /// `base` is the address from the settings, and wins over the full URI in the variables. A
+    /// relative URI in the variables is appended to it. A `Named` is a value together with the name
+    /// of its setting or variable, for error messages.
     pub(super) fn for_container(
         variables: &Variables,
         base: Option<&Named>,
@@ -117,7 +117,8 @@ async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
     let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
     let session = server.ask("PUT", &path, &lifetime, Some(String::new()), &[]).await.map_err(
         |error| match error {
-            // No answer at all. The usual cause is that the response to this PUT may cross only one hop.
+            // No answer at all. The usual cause is that the response to this PUT may cross only one
+            // hop.
             (Setback::Away, why) => (
                 Setback::Away,
                 format!(

@@ -101,9 +101,9 @@ impl S3 {
         }
     }
 
-    /// Deletes objects with one DeleteObjects request, and returns the keys that are left, each with its
-    /// error. If the store does not know that request, all keys are returned with a retriable error, and
-    /// later deletions go one by one.
+    /// Deletes objects with one DeleteObjects request, and returns the keys that are left, each
+    /// with its error. If the store does not know that request, all keys are returned with a
+    /// retriable error, and later deletions go one by one.
     async fn delete_many(&self, keys: &[String]) -> Result<Vec<(String, Error)>, Failure> {
         // In quiet mode the answer lists only the objects that could not be deleted.
         let mut body = String::from("<Delete><Quiet>true</Quiet>");
@@ -117,8 +117,8 @@ impl S3 {
         call.answer_max = LIST_BYTES_MAX;
         let answer = self.link.send(call).await?;
 
-        // These statuses show that the store does not support the request, unless the error is about
-        // expired access keys.
+        // These statuses show that the store does not support the request, unless the error is
+        // about expired access keys.
         if matches!(answer.status, 400 | 405 | 501) && !has_code(&answer, &STALE_KEYS) {
             self.deletes_singly.store(true, Ordering::Relaxed);
             let error = Error::Unavailable(self.link.refusal(&answer));

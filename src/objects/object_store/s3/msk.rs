@@ -61,7 +61,8 @@ impl Identity {
             ));
         }
 
-        // The places in which to look for credentials. A broker and a tool search in different orders.
+        // The places in which to look for credentials. A broker and a tool search in different
+        // orders.
         let origins = match (&hosts, &profile) {
             (Some(_), _) => Origin::FOR_NODES,
             (None, Some(_)) => &[Origin::Profile],

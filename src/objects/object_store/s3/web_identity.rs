@@ -41,8 +41,8 @@ impl Role {
 
         let address =
             account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
-        // The token is exchanged at AWS's Security Token Service (STS). A private network may reach only
-        // the STS of its own region, which need not be the bucket's.
+        // The token is exchanged at AWS's Security Token Service (STS). A private network may reach
+        // only the STS of its own region, which need not be the bucket's.
         let local_region = account.variable("AWS_REGION");
         let region = local_region.as_deref().unwrap_or(region);
         let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)))
@@ -62,8 +62,8 @@ impl Role {
         issuer.ask(credential, self.ask()).await
     }
 
-    /// Trades the token for access keys, by the request AssumeRoleWithWebIdentity of AWS's Security Token
-    /// Service. A failure comes with its kind, which tells whether another attempt may help:
+    /// Trades the token for access keys, by the request AssumeRoleWithWebIdentity of AWS's Security
+    /// Token Service. A failure comes with its kind, which tells whether another attempt may help:
     ///
     /// - `Away`: the service itself has not answered.
     /// - `Busy`: the service asks to try again later.

@@ -41,11 +41,11 @@ impl Choice {
         self.all().iter().any(|value| value.is_some())
     }
 
-    /// Reads from Azure's environment variables how the node is to get tokens. The managed identity is
-    /// chosen only if the variables name no token file, client secret or federated token.
+    /// Reads from Azure's environment variables how the node is to get tokens. The managed identity
+    /// is chosen only if the variables name no token file, client secret or federated token.
     ///
-    /// Fails for the kinds of identity that are not supported, so that the node does not silently use
-    /// another identity than the operator meant.
+    /// Fails for the kinds of identity that are not supported, so that the node does not silently
+    /// use another identity than the operator meant.
     fn from_environment(variables: &Variables) -> Result<Self, String> {
         let variable = |name| Named::variable(variables, name);
         let choice = Self {
@@ -145,7 +145,8 @@ impl AzureIdentity {
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
 
-        // The cases 1 and 4 return at once. An application also needs its client id and tenant, below.
+        // The cases 1 and 4 return at once. An application also needs its client id and tenant,
+        // below.
         let proof = match choice {
             Choice { token_file: Some(file), .. } => {
                 read_token(&file)?;
@@ -163,7 +164,8 @@ impl AzureIdentity {
                     if self.choice.managed.is_none() { variable("IDENTITY_HEADER") } else { None };
                 let advice = "Check that the machine has a managed identity. If it has several, name one in \
                               storage.azure.client.id or AZURE_CLIENT_ID";
-                // The metadata service answers 404 or 410 while it is being updated, so retry those.
+                // The metadata service answers 404 or 410 while it is being updated, so retry
+                // those.
                 let server = Server::for_machine(&address, advice)?.busy_with(&[404, 410]);
                 return Ok(Source::Managed { server, client, header });
             }
@@ -271,8 +273,8 @@ async fn fetch_for_application(
 /// Asks the machine's metadata service for the token of a managed identity. `client` selects one of
 /// several identities.
 ///
-/// `header` is the secret that App Service and Container Apps demand. They also speak another version
-/// of the interface than a virtual machine does, so `header` decides the version too.
+/// `header` is the secret that App Service and Container Apps demand. They also speak another
+/// version of the interface than a virtual machine does, so `header` decides the version too.
 async fn fetch_managed(
     server: &Server,
     client: Option<&Named>,

@@ -92,7 +92,8 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
             if now < state.renewal {
                 return state.current.clone();
             }
-            // Only a credential from a token service has an expiry. One from a file or a setting has none.
+            // Only a credential from a token service has an expiry. One from a file or a setting
+            // has none.
             let has_expired = state.expiry.is_some_and(|expiry| expiry <= now);
             (state.current.is_ok() && !has_expired, state.expiry.is_none())
         };
@@ -105,8 +106,8 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
             Some(self.turn.clone().lock_owned().await)
         };
         let renewal = turn.and_then(|turn| self.renew_if_due(turn));
-        // Wait if there is nothing valid to use. Also wait for a file: it is read quickly, and nothing
-        // tells whether its old content has long expired.
+        // Wait if there is nothing valid to use. Also wait for a file: it is read quickly, and
+        // nothing tells whether its old content has long expired.
         if let Some(renewal) = renewal
             && (!is_valid || is_from_file)
         {

@@ -157,10 +157,10 @@ impl Source {
             }
         };
 
-        // Read the credentials anew, since their file may have been replaced. They hold either a ready
-        // token, or what is needed to request one (a "grant"). With `impersonation`, that token is then
-        // exchanged for one of a service account. `credential` is a hash, by which `issuer` recognizes
-        // credentials that were refused lately.
+        // Read the credentials anew, since their file may have been replaced. They hold either a
+        // ready token, or what is needed to request one (a "grant"). With `impersonation`, that
+        // token is then exchanged for one of a service account. `credential` is a hash, by which
+        // `issuer` recognizes credentials that were refused lately.
         let Plan { first, impersonation, credential } = reread(move || credentials.plan()).await?;
         let grant = match first {
             First::Token(token) => return Ok(Issued::local(token)),
@@ -233,8 +233,8 @@ fn form_field(json: &Value, name: &'static str) -> Result<(&'static str, String)
 impl Plan {
     /// Reads Google's JSON credentials, and returns the steps that lead to a token.
     ///
-    /// The JSON has either a ready token, or an identity for which a token must be requested by an OAuth
-    /// grant. In a second step, that identity may impersonate a service account.
+    /// The JSON has either a ready token, or an identity for which a token must be requested by an
+    /// OAuth grant. In a second step, that identity may impersonate a service account.
     fn read(json: &Value) -> Result<Self, String> {
         if let Some(token) = field(json, "access_token")
             && json["type"].is_null()
@@ -253,7 +253,8 @@ impl Plan {
             }
             _ => (json, field(json, url)),
         };
-        // A token that is to be exchanged needs the scope for that exchange, and not that for storage.
+        // A token that is to be exchanged needs the scope for that exchange, and not that for
+        // storage.
         let scope = if address.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
         let grant = match needed(identity, "type")? {
             "service_account" => Grant::for_service_account(identity, scope)?,
@@ -278,9 +279,10 @@ impl Plan {
             lifetime_s: lifetime_s.unwrap_or(HOUR_S.unsigned_abs()),
         });
 
-        // The fingerprint recognizes credentials that were refused, and must change when they do. So it
-        // covers the JSON, and the token of an external account, which is stored elsewhere. It leaves
-        // out a signed assertion, which differs each time, and whose key is in the JSON anyway.
+        // The fingerprint recognizes credentials that were refused, and must change when they do.
+        // So it covers the JSON, and the token of an external account, which is stored elsewhere.
+        // It leaves out a signed assertion, which differs each time, and whose key is in the JSON
+        // anyway.
         let subject_token = grant.secrets.iter().find(|(name, _)| *name == "subject_token");
         let credential =
             Fingerprint::new(&[&*json.to_string(), subject_token.map_or("", |(_, token)| token)]);
@@ -289,7 +291,8 @@ impl Plan {
 }
 
 impl Grant {
-    /// Prepares the token request of a service account, whose proof is a JWT signed with its private key.
+    /// Prepares the token request of a service account, whose proof is a JWT signed with its
+    /// private key.
     fn for_service_account(json: &Value, scope: &str) -> Result<Self, String> {
         let address = field(json, "token_uri").unwrap_or(TOKEN_URI);
         // Google refuses an assertion from the future, so backdate it in case this clock is ahead.

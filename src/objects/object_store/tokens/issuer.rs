@@ -50,8 +50,9 @@ impl Issuer {
         dependency.admit(credential).map_err(Error::Refused)?;
 
         let outcome = requests.await;
-        // A `Doubtful` failure is a refusal that the service also gives when it has trouble itself. It
-        // counts as temporary until there have been `DOUBTS_MAX` of them without a success between.
+        // A `Doubtful` failure is a refusal that the service also gives when it has trouble itself.
+        // It counts as temporary until there have been `DOUBTS_MAX` of them without a success
+        // between.
         let is_busy = matches!(outcome, Err((Setback::Busy | Setback::Doubtful, _)));
         self.is_busy.store(is_busy, Ordering::Relaxed);
 

@@ -80,8 +80,8 @@ impl Server {
         Fingerprint::new(&[&[&self.endpoint.url.origin(), self.path()], parts].concat())
     }
 
-    /// Sends a request, and returns the body if the status is 200. A failure comes with its kind: no
-    /// answer, a busy server, or a refusal. Its text shows none of `secrets`.
+    /// Sends a request, and returns the body if the status is 200. A failure comes with its kind:
+    /// no answer, a busy server, or a refusal. Its text shows none of `secrets`.
     pub(crate) async fn ask(
         &self,
         method: &str,

@@ -88,9 +88,9 @@ impl<'a> Lz4Reader<'a> {
         self.position += bytes;
     }
 
-    /// Checks the next block, which may be empty, and makes it the current one for reading. A compressed
-    /// block is decompressed into the buffer `window`. For an uncompressed one, `plain` points into the
-    /// input instead. Returns `false` at the end of the frame.
+    /// Checks the next block, which may be empty, and makes it the current one for reading. A
+    /// compressed block is decompressed into the buffer `window`. For an uncompressed one, `plain`
+    /// points into the input instead. Returns `false` at the end of the frame.
     fn next_block(&mut self) -> io::Result<bool> {
         if self.ended {
             return Ok(false);
@@ -124,7 +124,8 @@ impl<'a> Lz4Reader<'a> {
             self.unpack(block)?;
         }
 
-        // Add to the size and the checksum of the whole content, which are verified at the frame's end.
+        // Add to the size and the checksum of the whole content, which are verified at the frame's
+        // end.
         self.content_bytes += self.length as u64;
         if self.frame.content_checksum {
             self.content.write(self.plain.unwrap_or_else(|| self.window.bytes(self.length)));
@@ -188,8 +189,8 @@ impl Descriptor {
         let content_bytes =
             if has(CONTENT_SIZE) { Some(u64::from_le_bytes(take(rest)?)) } else { None };
 
-        // The header ends with a check byte: the second byte of the checksum of the header's bytes after
-        // the magic number.
+        // The header ends with a check byte: the second byte of the checksum of the header's bytes
+        // after the magic number.
         let length = descriptor_start.len() - rest.len();
         let [sum] = take(rest)?;
         if checksum(&descriptor_start[..length])[1] != sum {

@@ -178,8 +178,8 @@ impl BatchBuilder {
         );
     }
 
-    /// Encodes a record at the offset `delta`, counted from the batch's base offset, and updates the
-    /// batch's header.
+    /// Encodes a record at the offset `delta`, counted from the batch's base offset, and updates
+    /// the batch's header.
     fn append_with<'h>(
         &mut self,
         delta: i32,
@@ -188,14 +188,16 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: impl ExactSizeIterator<Item = RecordHeader<'h>> + Clone,
     ) {
-        // For the first record, this sets the base timestamp and starts the compressor if there is a codec.
+        // For the first record, this sets the base timestamp and starts the compressor if there is
+        // a codec.
         self.begin(timestamp);
         self.header.max_timestamp = self.header.max_timestamp.max(timestamp);
         self.header.last_offset_delta = delta;
         self.header.records_count += 1;
         self.next_delta = delta.saturating_add(1);
 
-        // A record begins with its size, so that is computed first. The 1 is the byte of its attributes.
+        // A record begins with its size, so that is computed first. The 1 is the byte of its
+        // attributes.
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
         let headers_size: usize = headers
             .clone()

@@ -79,13 +79,13 @@ impl<'a> Inspector<'a> {
         }
     }
 
-    /// Notes the error of a record, with Kafka's text. The caller has found one of three things, of which
-    /// the first that applies is reported:
+    /// Notes the error of a record, with Kafka's text. The caller has found one of three things, of
+    /// which the first that applies is reported:
     ///
     /// 1. The record `lacks_key`, and the topic is compacted.
     /// 2. Its timestamp `is_out_of_range`.
-    /// 3. Its batch claims `LogAppendTime`, which a producer must not set. As in Kafka, that is tolerated
-    ///    if the topic uses `CreateTime` and the record has a timestamp.
+    /// 3. Its batch claims `LogAppendTime`, which a producer must not set. As in Kafka, that is
+    ///    tolerated if the topic uses `CreateTime` and the record has a timestamp.
     ///
     /// `class` is the name of the Java class by which Kafka's text calls the record.
     #[cold]

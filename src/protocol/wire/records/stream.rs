@@ -102,8 +102,8 @@ impl<'a> RecordStream<'a> {
         self.next_partial_slowly().map(Some)
     }
 
-    /// Reads a record field by field, and skips its key, value and headers. This is the slow path, for a
-    /// record that continues in the next decompressed block or is malformed.
+    /// Reads a record field by field, and skips its key, value and headers. This is the slow path,
+    /// for a record that continues in the next decompressed block or is malformed.
     ///
     /// The argument of `varint` chooses the error text for an invalid varint.
     fn next_partial_slowly(&mut self) -> Result<PartialRecord, RecordsError> {
@@ -142,15 +142,15 @@ impl<'a> RecordStream<'a> {
         Ok(PartialRecord { offset, timestamp, key_size, value_size })
     }
 
-    /// Calls `visit` for all remaining records, without their keys, values and headers. The records are
-    /// decompressed one block at a time.
+    /// Calls `visit` for all remaining records, without their keys, values and headers. The records
+    /// are decompressed one block at a time.
     pub(crate) fn walk(
         &mut self,
         mut visit: impl FnMut(PartialRecord),
     ) -> Result<(), RecordsError> {
         loop {
-            // The fast path: parse in place the records that lie completely within the current block.
-            // `left` counts down the records that the batch's header declares.
+            // The fast path: parse in place the records that lie completely within the current
+            // block. `left` counts down the records that the batch's header declares.
             let buffer = self.reader.fill_buf()?;
             let mut position = 0;
             while self.left > 0
@@ -163,8 +163,8 @@ impl<'a> RecordStream<'a> {
             }
             self.reader.consume(position);
 
-            // No whole record is left in the block: the next one spans two blocks or is malformed, or
-            // all have been read. The slow path tells which.
+            // No whole record is left in the block: the next one spans two blocks or is malformed,
+            // or all have been read. The slow path tells which.
             match self.next_partial()? {
                 Some(record) => visit(record),
                 None => return Ok(()),
@@ -230,9 +230,9 @@ impl<'a> RecordStream<'a> {
         self.read_int(10, read_varlong, field_error).map(|(value, _)| value)
     }
 
-    /// Reads a varint of up to `length_max` bytes with the parser `read`, and returns it with its size.
-    /// `explain` converts the error of an invalid varint. The size is also added to `taken`, the count of
-    /// the current record's bytes.
+    /// Reads a varint of up to `length_max` bytes with the parser `read`, and returns it with its
+    /// size. `explain` converts the error of an invalid varint. The size is also added to `taken`,
+    /// the count of the current record's bytes.
     fn read_int<T>(
         &mut self,
         length_max: usize,

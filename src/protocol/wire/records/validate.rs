@@ -207,7 +207,8 @@ pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
     }
 
     match batches.next() {
-        // Any second batch is refused, even one in an old format. If it is damaged, that is the error.
+        // Any second batch is refused, even one in an old format. If it is damaged, that is the
+        // error.
         None => Ok(()),
         Some(Err(error)) if !matches!(error, RecordsError::OldMagic(_)) => Err(error.into()),
         Some(_) => refuse(
@@ -236,8 +237,8 @@ pub type Judge<'a> = &'a mut dyn FnMut(&Record<'_>) -> Result<(), String>;
 /// Checks the one batch in `records`, and converts it to the form that the topic stores. An incomplete
 /// batch after it is dropped.
 ///
-/// `judge` is an optional further check of each record, which the caller supplies. It runs in the same
-/// pass as the other checks, so that the batch is decompressed only once.
+/// `judge` is an optional further check of each record, which the caller supplies. It runs in the
+/// same pass as the other checks, so that the batch is decompressed only once.
 pub fn check_each(
     mut records: Bytes,
     options: &Options<'_>,
@@ -265,7 +266,8 @@ pub fn check_each(
             (_, judge) => check_compressed(&batch, options, judge)?,
         };
         records.truncate(header.size_in_bytes());
-        // Write the topic's timestamp type and the true latest timestamp into the header, if they differ.
+        // Write the topic's timestamp type and the true latest timestamp into the header, if they
+        // differ.
         stamp_in_place(records, header, max_timestamp, options)?
     } else {
         rebuild(&batch, target, options, judge)?
@@ -329,8 +331,8 @@ fn is_over(size: usize, limit: i32) -> bool {
     usize::try_from(limit).is_ok_and(|limit| size > limit)
 }
 
-/// Checks the offsets, the count and the sequence number in the header of a producer's batch. A batch
-/// from one of this broker's own coordinators is trusted, and may be a control batch.
+/// Checks the offsets, the count and the sequence number in the header of a producer's batch. A
+/// batch from one of this broker's own coordinators is trusted, and may be a control batch.
 fn check_header(header: &BatchHeader, options: &Options<'_>) -> Result<(), Rejected> {
     if options.origin != Origin::Client {
         return Ok(());
@@ -381,14 +383,16 @@ fn judge_uncompressed(
     inspector.finish()
 }
 
-/// Checks the records of a compressed batch that keeps its codec, and returns their latest timestamp.
+/// Checks the records of a compressed batch that keeps its codec, and returns their latest
+/// timestamp.
 ///
-/// Decompressing is costly, so the header is trusted unless the records must be seen: for a compacted
-/// topic, for a check of their timestamps, if the options ask for it, or for the caller's `judge`.
+/// Decompressing is costly, so the header is trusted unless the records must be seen: for a
+/// compacted topic, for a check of their timestamps, if the options ask for it, or for the caller's
+/// `judge`.
 ///
 /// The records' offsets must then be 0, 1, 2 and so on, because the batch is stored as it is. Kafka
-/// refuses other offsets as well: it tries to renumber the records, and fails because it has skipped
-/// their keys and values. Only a change of the codec renumbers them.
+/// refuses other offsets as well: it tries to renumber the records, and fails because it has
+/// skipped their keys and values. Only a change of the codec renumbers them.
 fn check_compressed(
     batch: &Batch<'_>,
     options: &Options<'_>,
@@ -408,8 +412,8 @@ fn check_compressed(
         in_order &= offset == expected;
         expected = expected.wrapping_add(1);
     };
-    // Without a judge, keys and values are skipped. The name of the Java class appears in Kafka's error
-    // texts, and is the same with a judge so that the texts do not differ.
+    // Without a judge, keys and values are skipped. The name of the Java class appears in Kafka's
+    // error texts, and is the same with a judge so that the texts do not differ.
     match judge {
         None => stream.walk(|partial| {
             note_offset(partial.offset);

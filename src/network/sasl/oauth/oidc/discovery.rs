@@ -59,8 +59,8 @@ impl Endpoints {
             ));
         }
 
-        // Browsers are sent to some of the document's URLs, so only https is accepted. Plain http is
-        // allowed too if the document itself came that way.
+        // Browsers are sent to some of the document's URLs, so only https is accepted. Plain http
+        // is allowed too if the document itself came that way.
         let allows_http = !settings.discovery.url.is_https();
         // Returns the URL in the field `name` in two forms: as it is written, and parsed.
         let address = |name: &str| {

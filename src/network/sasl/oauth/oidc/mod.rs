@@ -113,19 +113,21 @@ impl Provider {
         Ok((url, attempt.secret))
     }
 
-    /// Completes a login when the provider has sent the browser back: trades the authorization `code`
-    /// for tokens, and checks their ID token.
+    /// Completes a login when the provider has sent the browser back: trades the authorization
+    /// `code` for tokens, and checks their ID token.
     ///
     /// `state` comes from the provider with the code. `secret` is what
-    /// [`begin_login`](Self::begin_login) gave the browser, and shows that this browser began the login.
+    /// [`begin_login`](Self::begin_login) gave the browser, and shows that this browser began the
+    /// login.
     pub async fn finish_login(
         &self,
         (code, state, secret): (&str, &str, &str),
         monotonic_ms: Millis,
         now_ms: Millis,
     ) -> Result<Tokens, NoTokens> {
-        // Nothing is stored for a login that has begun. Its state, nonce and PKCE verifier are derived
-        // from `secret` again. This fails if `state` does not match, or if the login has timed out.
+        // Nothing is stored for a login that has begun. Its state, nonce and PKCE verifier are
+        // derived from `secret` again. This fails if `state` does not match, or if the login has
+        // timed out.
         let attempt = self.attempts.resume(secret, state, monotonic_ms);
         let (attempt, endpoints) = attempt.zip(self.endpoints()).ok_or(NoTokens::UnknownAttempt)?;
 
@@ -210,12 +212,12 @@ impl Provider {
         Ok(self.endpoints().expect("a discovery that succeeds stores its endpoints"))
     }
 
-    /// Posts a form to one of the provider's endpoints, authenticated as this client, and records the
-    /// outcome in the provider's state of health. The form has `fields` and `secrets`, of which the
-    /// latter are kept out of error messages.
+    /// Posts a form to one of the provider's endpoints, authenticated as this client, and records
+    /// the outcome in the provider's state of health. The form has `fields` and `secrets`, of which
+    /// the latter are kept out of error messages.
     ///
-    /// Client credentials that the provider has refused lately are not sent again. Such a refusal is
-    /// returned as `Unavailable` and not as `Refused`, so that nobody's session ends.
+    /// Client credentials that the provider has refused lately are not sent again. Such a refusal
+    /// is returned as `Unavailable` and not as `Refused`, so that nobody's session ends.
     async fn post(
         &self,
         endpoints: &Endpoints,
@@ -230,8 +232,9 @@ impl Provider {
         };
 
         // After a refusal, `admit` holds back all requests with the same fingerprint. That includes
-        // the form's first field, the kind of grant, because some providers answer a visitor's invalid
-        // code by blaming the client. That must not stop the refreshes of other people's tokens.
+        // the form's first field, the kind of grant, because some providers answer a visitor's
+        // invalid code by blaming the client. That must not stop the refreshes of other people's
+        // tokens.
         let route = format!(
             "{} {client_id} {} {:?}",
             endpoint.url,

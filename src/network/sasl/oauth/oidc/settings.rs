@@ -54,8 +54,9 @@ impl Settings {
             return Err(format!("single sign-on needs {key}"));
         }
 
-        // Providers' own pages often show the URL of the discovery document instead of the issuer's.
-        // Both are accepted: `DOCUMENT` is the well-known path that the former adds to the latter.
+        // Providers' own pages often show the URL of the discovery document instead of the
+        // issuer's. Both are accepted: `DOCUMENT` is the well-known path that the former adds to
+        // the latter.
         let issuer = issuer.trim_end_matches(DOCUMENT).trim_end_matches('/');
         let document = plain_url(ISSUER, &format!("{issuer}{DOCUMENT}"))?;
         if is_exposed(&document) {
