@@ -392,8 +392,8 @@ impl ShareConsumer {
 
     /// Buffers the records that a fetch acquired in one partition.
     ///
-    /// The broker acquires ranges of offsets without looking at the batches, so a range may have
-    /// offsets without a record, as in a compacted topic. Those are acknowledged here as gaps.
+    /// The broker reports ranges of acquired offsets, and a range may have offsets without a
+    /// record, as in a compacted topic. Those are acknowledged here as gaps.
     fn buffer_partition(
         &mut self,
         node: NodeId,
