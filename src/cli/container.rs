@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         if parsed.has("configure") {
             return server::unparsed(CONTAINER.wrong(
                 "--configure cannot be used with --like strimzi: Strimzi's operator writes \
-                     the settings itself",
+                 the settings itself",
             ));
         }
         return super::strimzi::run();

@@ -176,7 +176,7 @@ fn report(address: &str, options: &Options) -> Result<(String, bool), String> {
             serde_json::from_str::<Value>(&fetch(address, path, as_json)?).unwrap_or_default();
         let listed = answer["causes"].as_array().ok_or(format!(
             "{address} has no health report at {path}: check that it is a node's endpoint \
-                 for monitoring"
+             for monitoring"
         ))?;
         for cause in listed.iter().filter_map(Value::as_str).map(str::to_owned) {
             if !causes.contains(&cause) {

@@ -140,7 +140,7 @@ pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answe
         _ => {
             return Err(ClientError::Protocol(format!(
                 "{address} has answered the question about its cluster membership in an \
-                     unknown format"
+                 unknown format"
             )));
         }
     };

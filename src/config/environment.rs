@@ -65,10 +65,10 @@ pub(super) fn settings(
     }
     if !ignored.is_empty() {
         remarks.warnings.push(format!(
-"ignoring environment variables for settings that the configuration file already has (a variable that \
-                 begins with VLTAVA_ instead of KAFKA_ would override it): {}",
-ignored.join(", ")
-));
+            "ignoring environment variables for settings that the configuration file already has (a variable that \
+             begins with VLTAVA_ instead of KAFKA_ would override it): {}",
+            ignored.join(", ")
+        ));
     }
     if !added.is_empty() {
         remarks.notes.push(format!("settings from the environment: {}", added.join(", ")));

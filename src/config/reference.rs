@@ -55,9 +55,9 @@ pub fn page() -> String {
     table(&mut page, GROUP, fallback, |key| group_effect(key.name));
 
     page.push_str(&section(
-"Client metrics",
-"Subscriptions to the metrics of clients (KIP-714), if `client.telemetry.series.max` is above 0.",
-));
+        "Client metrics",
+        "Subscriptions to the metrics of clients (KIP-714), if `client.telemetry.series.max` is above 0.",
+    ));
     table(&mut page, CLIENT_METRICS, LastColumn::Fallback(|_| None), effect_of_key);
     page
 }

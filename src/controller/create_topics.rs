@@ -368,7 +368,7 @@ impl Machine {
         if let Some(broker) = cordoned.min() {
             let text = format!(
                 "Broker {broker} takes no new replica: its log directories are all \
-                     cordoned. Choose another broker, or change its cordoned.log.dirs."
+                 cordoned. Choose another broker, or change its cordoned.log.dirs."
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, text));
         }

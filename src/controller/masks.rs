@@ -135,7 +135,7 @@ fn check_details(image: &Image, config: &Config, settings: &ConfigMap) -> Result
     } else if tags_in(settings).next().is_none() {
         format!(
             "{EXCEPT} needs {MASKED_TAGS}: only readers with the permission for these tags \
-                 get the whole records. Set both."
+             get the whole records. Set both."
         )
     } else if let Some(item) =
         listed(settings, EXCEPT).into_iter().find(|item| !is_record_part(item))

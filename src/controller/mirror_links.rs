@@ -139,7 +139,7 @@ fn check_unused(image: &Image, name: &str) -> Result<(), ApiError> {
     if under_way.into_iter().chain(switches::moved(image)).any(|switch| switch.link == name) {
         return Err(policy_violation(format!(
             "The cluster mirror '{name}' cannot be deleted while a switch of clients uses \
-                 it: see --switch, or --unfence."
+             it: see --switch, or --unfence."
         )));
     }
     Ok(())

@@ -482,7 +482,7 @@ impl Machine {
         if is_unreadable(image, &mirrors::topic_key(topic.id)) {
             return Err(policy_violation(format!(
                 "Topic '{name}' has a mirror whose state was written by a later release of \
-                     Vltava. Upgrade the controllers, then try again."
+                 Vltava. Upgrade the controllers, then try again."
             )));
         }
         let existing = mirrors::mirror_of(image, topic.id);

@@ -117,7 +117,7 @@ impl Machine {
                 return Err(ApiError::new(
                     ErrorCode::InvalidReplicaAssignment,
                     "The reassignment cannot be cancelled: none of the original replicas is \
-                         in sync. Wait until one has caught up.",
+                     in sync. Wait until one has caught up.",
                 ));
             }
             change.election = Election::Unclean;

@@ -119,8 +119,8 @@ impl Log {
         if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
             let text = format!(
                 "{} is encrypted, but neither encryption.key nor its data keys name a \
-                     master key: set encryption.key to the name of a master key, or to none to \
-                     write unencrypted records",
+                 master key: set encryption.key to the name of a master key, or to none to \
+                 write unencrypted records",
                 self.topic_partition
             );
             return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
@@ -176,7 +176,7 @@ impl Log {
         {
             tracing::warn!(partition = %self.topic_partition, %master,
                 "encryption.key is missing, so the log goes on using its last master key: \
-                     set encryption.key again, or set it to none to write unencrypted records");
+                 set encryption.key again, or set it to none to write unencrypted records");
         }
         self.kept_master = fallback;
 

@@ -106,7 +106,7 @@ pub(super) fn check_uploads(
             "It would be cut at offset {tail}, but its records up to {end} are in tiered storage, where nothing is \
              cut. --stop --now keeps all, and a link with a prefix can mirror the source under another name."
         ))),
-(None, Some(_)) => Err(uploads_unknown()),
+        (None, Some(_)) => Err(uploads_unknown()),
         (None, None) => Ok(()),
     }
 }

@@ -224,7 +224,7 @@ impl Opener {
         if security.tls.is_some() && !self.link.protocol().ends_with("SSL") {
             return Err(format!(
                 "The listener {name} has TLS, and the link has not. Set {PROTOCOL} of the \
-                     link to SSL or SASL_SSL."
+                 link to SSL or SASL_SSL."
             ));
         }
         Ok((ListenerSpec::clone(&spec), host_port(&endpoint.host, endpoint.port)))
@@ -266,8 +266,8 @@ impl Opener {
             if let Ok(Ok(_)) = timeout(OFFER_LIFETIME + PAUSE, stream.read_u8()).await {
                 let opener = self.clone();
                 served.spawn_local(relayed(async move {
-let _permit = permit;
-let name = &opener.link.name;
+                    let _permit = permit;
+                    let name = &opener.link.name;
                     let wanted = opener.link.get(OFFER_USER).unwrap_or_default().trim();
                     if let Err(user) = serve_opened(spec, stream, wanted, SILENCE_MAX).await {
                         tracing::warn!(link = %name, user, "the destination has logged in as another user than {OFFER_USER}");

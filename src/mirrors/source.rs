@@ -274,7 +274,7 @@ impl Opened {
         if link.is_offer() {
             return Err(refused(
                 "This cluster is the link's source, and only opens connections for it. Send \
-                     the request to the destination."
+                 the request to the destination."
                     .to_owned(),
             ));
         }

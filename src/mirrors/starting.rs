@@ -192,7 +192,7 @@ fn check_conflicts<'a>(
     };
     Err(refused(format!(
         "The schemas of '{subject}' conflict with others in this cluster, so '{name}' would be decoded wrongly. \
-             A link with {PREFIX} keeps the schemas of its source apart."
+         A link with {PREFIX} keeps the schemas of its source apart."
     )))
 }
 

@@ -111,7 +111,7 @@ impl Api {
         )?;
         let url = Url::parse(&address).ok_or(
             "the address of Kubernetes' API server is not a valid URL: check \
-                 KUBERNETES_MASTER or KUBERNETES_SERVICE_HOST",
+             KUBERNETES_MASTER or KUBERNETES_SERVICE_HOST",
         )?;
 
         // The token and the CA certificate are files of the service account, which Kubernetes

@@ -106,7 +106,7 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
         if owner != node_id {
             return Err(Error::Config(format!(
                 "{path} belongs to node {owner}, and this is node {node_id}. Correct \
-                     node.id or the directories"
+                 node.id or the directories"
             )));
         }
 
@@ -115,7 +115,7 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
             Some(other) if *other != id => {
                 return Err(Error::Config(format!(
                     "{path} belongs to cluster {id}, others to cluster {other}. All \
-                         directories of a node must be of one cluster"
+                     directories of a node must be of one cluster"
                 )));
             }
             _ => cluster_id = Some(id),

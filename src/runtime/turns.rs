@@ -19,9 +19,9 @@ const LONG: Duration = Duration::from_millis(1);
 const READING_MAX: Duration = Duration::from_micros(250);
 
 thread_local! {
-/// The single permit for long work on this thread.
+    /// The single permit for long work on this thread.
     static TURNS: Arc<Semaphore> = Arc::new(Semaphore::new(1));
-/// The last reading of this thread's CPU time, and when it was taken.
+    /// The last reading of this thread's CPU time, and when it was taken.
     static READING: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
     /// The end of the time slice, while a [`Stopwatch`] runs.
     static SLICE_END: Cell<Option<Instant>> = const { Cell::new(None) };

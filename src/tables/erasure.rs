@@ -174,7 +174,7 @@ impl Erasure {
             {
                 return Err(format!(
                     "the column {path} has whole numbers, but one of the values is not a \
-                         whole number"
+                     whole number"
                 )
                 .into());
             }

@@ -211,7 +211,7 @@ impl Writer {
             if !matches_mode(&table.mark) {
                 return Err(
                     "an existing table cannot change to or from iceberg.mode=last: set the \
-                         mode back, or begin again with a new table (see docs/lake/tables.md)"
+                     mode back, or begin again with a new table (see docs/lake/tables.md)"
                         .into(),
                 );
             }

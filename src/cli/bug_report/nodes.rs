@@ -155,7 +155,7 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
     if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
         return Err(format!(
             "its endpoint {host}:{port} cannot be reached from this machine; add --metrics \
-                 HOST:PORT"
+             HOST:PORT"
         ));
     }
     Ok(host_port(host, port))

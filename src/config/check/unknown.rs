@@ -112,14 +112,14 @@ mod tests {
                 "listener.name.x.ssl.keystore.locaton",
                 Some(
                     "unknown setting listener.name.x.ssl.keystore.locaton: did you mean \
-                      listener.name.x.ssl.keystore.location?",
+                     listener.name.x.ssl.keystore.location?",
                 ),
             ),
             (
                 "listener.name.EXT.ssl.client.auth",
                 Some(
                     "listener.name.EXT.ssl.client.auth is not read: the listener's name must be in lower case, \
-                      listener.name.ext.ssl.client.auth",
+                     listener.name.ext.ssl.client.auth",
                 ),
             ),
             (

@@ -149,7 +149,7 @@ pub fn complete(
         } else {
             warnings.push(format!(
                 "the variable for {name} is ignored: put Kafka's own settings in the Kafka \
-                     resource"
+                 resource"
             ));
         }
     }

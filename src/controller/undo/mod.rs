@@ -178,7 +178,7 @@ impl Machine {
             tracing::warn!(
                 acts = excess - removable,
                 "the metadata stores too many destructive changes: the oldest are dropped, \
-                     and can no longer be undone"
+                 and can no longer be undone"
             );
         }
         acts.iter()

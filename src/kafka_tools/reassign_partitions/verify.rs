@@ -42,8 +42,8 @@ async fn verify_partitions(cluster: &mut Cluster, target: &Assignment) -> Result
             }
             replicas => format!(
                 "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.\n",
-super::joined(replicas.map(Vec::as_slice).unwrap_or_default()),
-super::joined(wanted)
+                super::joined(replicas.map(Vec::as_slice).unwrap_or_default()),
+                super::joined(wanted)
             ),
         });
     }

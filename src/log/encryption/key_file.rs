@@ -314,7 +314,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Lines, String> {
         } else {
             return Err(format!(
                 "{name} is not a key of 32 bytes in base64 or hex, nor a key wrapped by \
-                     Vault (vault:v1:…): create a key with vltava master-keys"
+                 Vault (vault:v1:…): create a key with vltava master-keys"
             ));
         };
         if keys.insert(name.clone(), line.clone()).is_some_and(|other| other != line) {

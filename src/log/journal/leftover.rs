@@ -66,7 +66,7 @@ impl Leftover {
                 let path = path.display();
                 Error::Config(format!(
                     "{path} has version {version}, which this release cannot read: start \
-                         the release that wrote it, and stop it cleanly"
+                     the release that wrote it, and stop it cleanly"
                 ))
             })?;
             halves.push((header, path, bytes));

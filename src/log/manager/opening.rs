@@ -168,7 +168,7 @@ impl LogManager {
         {
             Some(Entry { name, .. }) => Err(Error::Config(format!(
                 "the file system of {} ignores case, so {own_name} cannot be stored beside \
-                     {name}: use a file system that distinguishes case, or another topic name",
+                 {name}: use a file system that distinguishes case, or another topic name",
                 dir.path.display()
             ))),
             None => Ok(()),

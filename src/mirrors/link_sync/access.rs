@@ -178,9 +178,9 @@ fn why_held_back(denial: &Acl, applies_user_groups: bool) -> String {
     if applies_user_groups && denial.is_group_denial() {
         format!(
             "The DENY entry of {} on '{name}' restricts this grant, and would have no \
-                 effect in this cluster. For that, authorizer.groups.enable must be true, the \
-                 link's ACL filter must include the entry, and a role must have the same members \
-                 as at the source.",
+             effect in this cluster. For that, authorizer.groups.enable must be true, the \
+             link's ACL filter must include the entry, and a role must have the same members \
+             as at the source.",
             denial.principal
         )
     } else {

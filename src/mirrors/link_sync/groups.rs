@@ -470,7 +470,7 @@ async fn copy_groups(
                 round.fail(
                     &group,
                     "It has members in this cluster too, so it cannot get the source's \
-                         offsets. Stop its consumers here.",
+                     offsets. Stop its consumers here.",
                 );
             }
             Ok(false) => round.outcome.skipped += 1,

@@ -91,7 +91,7 @@ pub(super) async fn copy_schemas_for_readers(
                 if changes.is_empty() || !mirrors::is_mirrored(&context.image(), &name) {
                     return Err(
                         "It has another subject name strategy than at the source. Give it \
-                             the source's strategy."
+                         the source's strategy."
                             .to_owned(),
                     );
                 }

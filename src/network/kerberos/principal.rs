@@ -39,7 +39,7 @@ impl Principal {
         let realm = realm.or_else(|| default_realm.map(str::to_owned)).ok_or_else(|| {
             format!(
                 "the Kerberos principal {text} has no realm: append @REALM, or set \
-                     default_realm in krb5.conf"
+                 default_realm in krb5.conf"
             )
         })?;
         if realm.is_empty() || parts.iter().any(String::is_empty) {

@@ -63,7 +63,7 @@ impl Revocations {
                 if let Some(next) = list.next.filter(|next| *next < now) {
                     tracing::warn!(
                         "{KEY}={path}: the revocation list has been outdated since {}, but \
-                             is still used. Replace it with a current one",
+                         is still used. Replace it with a current one",
                         time::show(next)
                     );
                 }

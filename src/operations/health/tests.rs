@@ -79,7 +79,7 @@ fn each_degraded_partition_and_broker_is_named_with_its_reason() {
     assert_eq!(
         lines,
         "t-0: offline: broker 3 does not serve\n  \
-             t-1: under min.insync.replicas: the replica on broker 2 is offline; broker 3 does not serve"
+         t-1: under min.insync.replicas: the replica on broker 2 is offline; broker 3 does not serve"
     );
     let empty = |seen: &mut ClusterState| {
         seen.brokers[1].is_fenced = true;

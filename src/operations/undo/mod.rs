@@ -6,8 +6,8 @@
 //!    its log (`log::undo`). Each coordinator notes the offsets of its groups, and how open transactions end
 //!    (`groups::losses`, `groups::receipts`, `transactions::deleted_topics`).
 //! 2. [`Survey::take`] asks all brokers until they have done that, and `acts` makes one list of their answers.
-//! 3. [`Plan::for_entry`] chooses the best log of each partition, has the controller check the new topic, and names each
-//!    difference between what the act took and what is left.
+//! 3. [`Plan::for_entry`] chooses the best log of each partition, has the controller check the new topic, and names
+//!    each difference between what the act took and what is left.
 //! 4. [`Plan::execute`] sends the offsets, and then creates a topic with a new id, whose [`Source`] names the logs.
 //!    Only the replica with the best log is in sync. The others begin with their own, and compare them as followers do.
 //! 5. If a client has created a topic of the same name since, called a namesake, the controller

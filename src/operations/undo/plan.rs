@@ -112,7 +112,7 @@ impl Plan {
             _ => {
                 return Err(refusal(
                     "--as is only for an act that has deleted the records of exactly one \
-                         topic: leave it out",
+                     topic: leave it out",
                 ));
             }
         }

@@ -281,7 +281,7 @@ fn not_created(topic: &str, why: &str) -> Exception {
     // The backup's own ACLs on the cluster cannot come first: they may lock out this user, or the nodes.
     let next = if why.contains("allow.everyone.if.no.acl.found") {
         "\nThe backup's ACLs are restored after its topics. Run vltava acls --add --cluster to give All to this \
-             user and then to the nodes, and restore again."
+         user and then to the nodes, and restore again."
     } else {
         ""
     };

@@ -82,7 +82,7 @@ impl Record {
             else {
                 return Err(Failure::new(format!(
                     "{topic} has records of another program, or of a later release: name \
-                         another topic with --state-topic, or use that release"
+                     another topic with --state-topic, or use that release"
                 )));
             };
             if item_owner == owner {

@@ -105,7 +105,7 @@ impl Job {
         let stored = Record::read(&self.kubernetes, &self.plan).await?;
         ensure(stored.is_some() || !self.plan.is_current(), || {
             "the Job may not read the ConfigMap in which earlier Jobs have noted their \
-                 changes: check the Role of its service account"
+             changes: check the Role of its service account"
                 .to_owned()
         })?;
         self.is_recording.set(stored.is_some());

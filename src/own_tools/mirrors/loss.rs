@@ -198,7 +198,7 @@ pub(super) fn text(topics: &[Described]) -> String {
     // `is_in_order` means a graceful stop, in which the source has confirmed its last offsets.
     let verdict = if topics.iter().all(|topic| topic.mirror.is_in_order) {
         "Stopped gracefully: the source has confirmed that all its records are here.\nRecords written there from \
-             now on are not copied.\n"
+         now on are not copied.\n"
             .to_owned()
     } else {
         format!(
@@ -259,7 +259,7 @@ pub(super) fn masked_line(Described { topic, partitions, .. }: &Described) -> Op
     let count = 1 + masked.count();
     Some(format!(
         "In {} of {topic}, records lack the fields that the source has masked: in {topic}-{partition} from offset \
-             {offset} on.\n",
+         {offset} on.\n",
         counted(count, "partition")
     ))
 }

@@ -374,7 +374,7 @@ impl Link {
         if self.name == "tags" || self.name.starts_with('_') {
             return Err(format!(
                 "The schema registry reserves the context .{}, which a cluster mirror of \
-                     this name would use: choose another name.",
+                 this name would use: choose another name.",
                 self.name
             ));
         }

@@ -175,7 +175,7 @@ pub(super) async fn remove_replica(
         Ok(path) if fate == Fate::Kept => {
             tracing::warn!(partition = %replica.name, path = %path.display(),
                 "the replica is removed, but nothing proves that its records are unwanted: \
-                     its directory was set aside, and stays until an operator removes it");
+                 its directory was set aside, and stays until an operator removes it");
         }
         Ok(path) => {
             let delay_ms = replica.settings().config.file_delete_delay_ms;

@@ -192,7 +192,7 @@ impl Review {
                 Share::All => self.remove(
                     kept,
                     "they are older than the time for which they are kept, or the disk \
-                         needs the room",
+                     needs the room",
                 ),
                 Share::Oldest(bytes) => match self.spec.logs.give_up_oldest(kept, bytes) {
                     Ok(()) => {

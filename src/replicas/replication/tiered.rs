@@ -187,7 +187,7 @@ pub(super) async fn next_task(
     try_next_task(spec, moved, target).await.map_err(|error| {
         spec.metrics.tiering.count(topic, RemoteEvent::BuildError, 1);
         let topic = &**topic;
-let partition = id.partition;
+        let partition = id.partition;
         let is_usual = error.code() == ErrorCode::ReplicaNotAvailable;
         if (*errors == 0 && !is_usual) || *errors == LASTING_ERRORS {
             tracing::warn!(topic, partition, %error, "a follower cannot resume from remote storage");

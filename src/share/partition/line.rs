@@ -1,8 +1,8 @@
 //! The requests that wait for records of a share partition.
 //!
 //! Thousands of requests may wait, but a record goes to only one. So an event wakes only the longest waiter, which
-//! wakes the next if it leaves records behind ([`SharePartition::wake_next_waiter`]). If a request is dropped after it was
-//! woken, the next one is woken in its place.
+//! wakes the next if it leaves records behind ([`SharePartition::wake_next_waiter`]). If a request is dropped after it
+//! was woken, the next one is woken in its place.
 //!
 //! [`SharePartition::wake_next_waiter`]: super::handle::SharePartition::pass_on
 

@@ -96,8 +96,8 @@ pub fn listener(config: &Config) -> Result<&Listener, String> {
     let with_users = if has_sign_on { tokens.or(passwords) } else { passwords.or(tokens) };
     let without_users = if is_secured(config) { None } else { listeners.first() };
     match with_users.or(without_users) {
-    Some(listener) => Ok(listener),
-    None if listeners.is_empty() => Err("console.listener is for brokers".to_owned()),
+        Some(listener) => Ok(listener),
+        None if listeners.is_empty() => Err("console.listener is for brokers".to_owned()),
         None => Err("console.listener needs a listener whose users have passwords (PLAIN, SCRAM-SHA-256 or \
                      SCRAM-SHA-512) or tokens (OAUTHBEARER). Add one, or name a listener without users in \
                      console.broker.listener"

@@ -263,7 +263,7 @@ impl Plan {
             _ => {
                 return Err(
                     "the type must be service_account, authorized_user, external_account or \
-                            impersonated_service_account"
+                     impersonated_service_account"
                         .to_owned(),
                 );
             }

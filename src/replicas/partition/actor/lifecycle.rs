@@ -42,10 +42,10 @@ impl PartitionActor {
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
-actor.on_opened(log, end_before, ctx);
-actor.wait_for_flush(ctx);
-}
-Ok(Err(error)) => actor.on_open_failed(&error, ctx),
+                actor.on_opened(log, end_before, ctx);
+                actor.wait_for_flush(ctx);
+            }
+            Ok(Err(error)) => actor.on_open_failed(&error, ctx),
             Err(panicked) => {
                 tracing::error!(partition = %actor.spec.replica.name, error = %panicked, "opening the log panicked");
                 actor.fail(ctx);

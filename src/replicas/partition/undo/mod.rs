@@ -360,7 +360,7 @@ impl Undo {
             replica.history.lock().lacks_kept = true;
             return Err(Error::Corrupt(format!(
                 "{name} belongs to a restored topic, but the records that were kept for it \
-                     are no longer on this broker"
+                 are no longer on this broker"
             )));
         }
         Ok(logs.before_restored(log_dir, name)?)

@@ -55,7 +55,7 @@ async fn check_request(
     else {
         return invalid(format!(
             "The new voter's endpoints ({}) lack the listener {listener}, by which \
-                 controllers reach each other. Add it to the voter's listeners",
+             controllers reach each other. Add it to the voter's listeners",
             endpoints.iter().map(|endpoint| &*endpoint.name).collect::<Vec<_>>().join(", ")
         ));
     };

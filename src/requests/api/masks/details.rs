@@ -144,7 +144,7 @@ async fn derive_pseudonym_keys(
     } else {
         Err(format!(
             "this broker's master key {secret} is not the one that has made the pseudonyms \
-                 so far: give all brokers the original key"
+             so far: give all brokers the original key"
         ))
     }
 }
