@@ -41,11 +41,10 @@ pub fn parse(text: &str) -> Result<Vec<InitialVoter>, Failure> {
 /// Parses `id@host:port:directory`. It goes field by field, to give Kafka's error message for each
 /// missing one.
 fn parse_voter(text: &str) -> Result<InitialVoter, Failure> {
-    let (id, rest) = text.trim().split_once('@').ok_or_else(|| {
-        Failure::new(
-            "No @ found in dynamic voter string. Write each voter as id@host:port:directory.",
-        )
-    })?;
+    let (id, rest) = text
+        .trim()
+        .split_once('@')
+        .ok_or_else(|| Failure::new("No @ found in dynamic voter string."))?;
     let id: NodeId = id.parse().map_err(|_| Failure::new("A voter's node id is not a number."))?;
     if id < 0 {
         return Err(Failure::new(format!("The voter's node id {id} is negative.")));

@@ -417,8 +417,7 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
             Ok(Source::First(Chain::at(origin, address)))
         }
         Some((_, key, _)) => {
-            Err(keys
-                .wrong(key, "cannot be combined with another source of access keys: set only one"))
+            Err(keys.wrong(key, "excludes the other sources of keys: set only one"))
         }
     }
 }
