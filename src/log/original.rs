@@ -33,7 +33,7 @@ const RUN_BYTES: u64 = 256 << 10;
 
 /// The content of a remote segment to be uploaded.
 #[derive(Debug)]
-pub struct SegmentUpload {
+pub struct UploadContent {
     /// The plain batches, unless there are `references`.
     pub file: Arc<dyn File>,
     /// The stored batches, if any is a diskless reference. Size and indexes describe the real batches.
@@ -130,7 +130,7 @@ impl Segment {
         end: Offset,
         mut epochs: Epochs,
         interval: u32,
-    ) -> Result<SegmentUpload, Error> {
+    ) -> Result<UploadContent, Error> {
         // The upload includes the producers' snapshot at `end`. If that file is missing or damaged,
         // begin with the producers at the segment's start, and replay the batches into them while
         // the batches are checked.
@@ -177,7 +177,7 @@ impl Segment {
             None => snapshot::encode(replayed.unwrap_or_default().active()),
         };
 
-        Ok(SegmentUpload {
+        Ok(UploadContent {
             references,
             file,
             size: indexing.size,

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::machine::ids;
 use crate::{Tiering, duration};
 use vltava_log::epochs::{EpochEntry, Epochs};
+use vltava_log::original::UploadContent;
 use vltava_log::reference;
 use vltava_log::segment::Segment;
 use vltava_log::view::PartitionView;
@@ -217,7 +218,7 @@ impl Tiering {
         segment: &Arc<Segment>,
         end: Offset,
         epochs: Epochs,
-    ) -> Result<vltava_log::original::SegmentUpload, Failure> {
+    ) -> Result<UploadContent, Failure> {
         let settings = replica.settings().log.clone();
         let is_bucket_plain = !self.tier().storage.is_encrypted();
         if is_bucket_plain && settings.encryption_key.is_some() {
@@ -251,7 +252,7 @@ impl Tiering {
         &self,
         names: &RemoteSegments,
         copy: &mut RemoteSegment,
-        original: vltava_log::original::SegmentUpload,
+        original: UploadContent,
         master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
