@@ -25,7 +25,7 @@ const KMINION_TOPICS: &[Column] = &[
     ),
     (
         "kminion_kafka_topic_low_water_mark_sum",
-        "The sum of the high watermarks of the topic's partitions led here.",
+        "The sum of the first offsets of the topic's partitions led here.",
     ),
     ("kminion_kafka_topic_log_dir_size_total_bytes", "Bytes of records of the replicas here."),
 ];
