@@ -90,7 +90,9 @@ def tables(page: str) -> Iterator[tuple[str, dict[str, str]]]:
 def settings() -> Offers:
     """The program's own table of keys. A key may gain an effect or a further choice, or become changeable."""
     offers: Offers = {}
-    for heading, row in tables(output("config", "docs")):
+    # A link counts by the name of its page, whichever folder of the manual has that.
+    page = re.sub(r"\]\([^)]*/", "](", output("config", "docs"))
+    for heading, row in tables(page):
         kind = {"Topics": "topic", "Groups": "group", "Client metrics": "client-metrics"}.get(heading, "node")
         facts = {f"{name}: {row[name]}" for name in ("type", "default", "valid values", "of the node") if row.get(name)}
         choices = row.get("valid values", "").split(", ")
