@@ -1,4 +1,4 @@
-"""The examples of docs/develop/queues.md as they stand there, with Kafka's own Java client. Only the address is another.
+"""The examples of docs/develop/queues.md as they stand there, with Kafka's own Java client. Only the address differs.
 
 `KAFKA_LIBS` names the folder of the client's libraries, such as `libs` of a release. Without it Maven fetches them.
 """
