@@ -143,8 +143,7 @@ pub(super) async fn rewind(
                 outcome = outcome.and(match done {
                     Ok(true) => Ok(()),
                     Ok(false) => Err(format!(
-                        "'{group}': Its offset is beyond the records that this cluster has \
-                         kept, so it would skip records. It is moved back when it has no members \
+                        "'{group}': It would skip records. It is moved back when it has no members \
                          here, so stop its consumers."
                     )),
                     Err(error) => Err(format!("'{group}': {}", in_this_cluster(error))),
