@@ -122,7 +122,8 @@ const SHARE: Relations = &[
     ("heartbeat.interval.ms", Below, "session.timeout.ms"),
 ];
 
-/// Checks the settings for logs: rolling, retention, cordoned directories and the cleaner.
+/// Checks the settings for logs: rolling, retention, cordoned directories, the cleaner, and the
+/// codec of the offsets topic.
 fn check_logs(config: &Config) -> Checked {
     require(config.log_roll_ms_value().is_none_or(|ms| ms >= 1), "log.roll.ms must be at least 1")?;
     require(
@@ -216,7 +217,7 @@ fn check_roles(config: &Config) -> Checked {
          controller.quorum.bootstrap.servers instead of controller.quorum.voters.",
     )?;
 
-    // A static list of voters must have this node exactly if it is a controller.
+    // A static list of voters must have this node if it is a controller, and must not otherwise.
     check_voters(config)?;
     if !is_controller {
         require(
@@ -283,14 +284,14 @@ fn check_controller_listeners(config: &Config) -> Checked {
 /// Checks that clients and other brokers can use the listeners that this node advertises.
 fn check_advertised(config: &Config) -> Checked {
     let is_explicit = config.advertised_listeners_list().is_some();
-    let unreachable = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
+    let wildcard_error = "advertised.listeners has 0.0.0.0, to which no client can connect. Give this node's name or \
          address.";
     // An explicit `advertised.listeners` must never have 0.0.0.0. Without that setting, `listeners`
-    // is advertised, and 0.0.0.0 is refused further below only in a broker's listeners for clients.
+    // is advertised, and may have 0.0.0.0 in a controller listener.
     if is_explicit {
         require(
             config.advertised_listeners().iter().all(|listener| listener.host != "0.0.0.0"),
-            unreachable,
+            wildcard_error,
         )?;
     }
 
@@ -303,7 +304,7 @@ fn check_advertised(config: &Config) -> Checked {
     )?;
     require(
         config.advertised_broker_listeners().all(|listener| listener.host != "0.0.0.0"),
-        unreachable,
+        wildcard_error,
     )?;
 
     let advertised: Vec<&str> =
@@ -367,7 +368,7 @@ fn check_early_start(config: &Config) -> Checked {
 }
 
 /// Returns warnings about settings that work, but are probably a mistake.
-pub(super) fn dubious(config: &Config) -> Vec<String> {
+pub(super) fn likely_mistakes(config: &Config) -> Vec<String> {
     // First the warnings that other functions find: security settings that protect nothing,
     // settings without effect here, settings that Kafka would refuse, socket buffers too small for
     // a distant link, invalid values for single listeners, and the settings of the PROXY protocol.

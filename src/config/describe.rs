@@ -138,8 +138,7 @@ pub fn describe_broker_default(config: &Config) -> Vec<Entry> {
 fn broker_entry(config: &Config, name: &str) -> Entry {
     let key = keys::find_setting(name);
     // Topic rules and the settings of tenants have free names, so the table of keys lacks them.
-    // `is_rule` covers both.
-    let is_rule = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
+    let is_rule_or_tenant = topic_rules::is_rule(name) || tenants::prefix_in(name).is_some();
     // The setting's type. An unknown key has none, and therefore counts as sensitive.
     let kind = broker_kind(name);
 
@@ -157,7 +156,7 @@ fn broker_entry(config: &Config, name: &str) -> Entry {
     // Of the keys that the table lacks, only rules and quotas can be changed at run time.
     let read_only = match key {
         Some(key) => key.mode == UpdateMode::ReadOnly,
-        None => !is_rule && keys::find(QUOTA, name).is_none(),
+        None => !is_rule_or_tenant && keys::find(QUOTA, name).is_none(),
     };
     Entry {
         name: name.to_string(),
@@ -189,7 +188,9 @@ fn is_sensitive(kind: Option<Kind>) -> bool {
 }
 
 /// Lists the synonyms of the setting `name` for `DescribeConfigs`: each value that is set under any
-/// of its `names`. The order is this broker's dynamic settings, those for all brokers, the static
+/// of its `names`, which include `name`.
+///
+/// The order is this broker's dynamic settings, those for all brokers, the static
 /// configuration, and the defaults. The values of a `sensitive` setting are left out.
 fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> Vec<Synonym> {
     let overlay = config.overlay_in_force();

@@ -106,7 +106,7 @@ pub fn still_valid(mut stored: Settings, per_broker: bool) -> Settings {
 }
 
 /// Lists the names in `settings` that `matches` accepts, for an error. Returns `None` if there are none.
-fn list_names(settings: &Settings, matches: impl Fn(&str) -> bool) -> Option<String> {
+fn names_matching(settings: &Settings, matches: impl Fn(&str) -> bool) -> Option<String> {
     let names: Vec<&str> =
         settings.keys().map(String::as_str).filter(|name| matches(name)).collect();
     (!names.is_empty()).then(|| names.join(", "))
@@ -117,12 +117,12 @@ fn list_names(settings: &Settings, matches: impl Fn(&str) -> bool) -> Option<Str
 fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     let mode = |name: &str| keys::find_setting(name).map(|key| key.mode);
 
-    // The rules are checked in Kafka's order. `list_names` returns all names that break a rule, or
+    // The rules are checked in Kafka's order. `names_matching` returns all names that break a rule, or
     // `None` if there are none, so that one error reports them together.
-    if let Some(names) = list_names(settings, |name| mode(name) == Some(UpdateMode::ReadOnly)) {
+    if let Some(names) = names_matching(settings, |name| mode(name) == Some(UpdateMode::ReadOnly)) {
         return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
     }
-    if let Some(names) = list_names(settings, needs_listener_prefix) {
+    if let Some(names) = names_matching(settings, needs_listener_prefix) {
         return Err(invalid_request(format!(
             "At run time these settings change for one listener only; put listener.name.NAME. before them: [{names}]"
         )));
@@ -141,7 +141,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
 
     let is_per_broker =
         |name: &str| mode(keys::listener_key(name).unwrap_or(name)) == Some(UpdateMode::PerBroker);
-    if !per_broker && let Some(names) = list_names(settings, is_per_broker) {
+    if !per_broker && let Some(names) = names_matching(settings, is_per_broker) {
         return Err(invalid_request(format!(
             "These settings belong to one broker, and cannot be defaults of the cluster: [{names}]"
         )));
@@ -152,7 +152,7 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
     let is_cluster_wide = |name: &str| {
         name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
     };
-    if per_broker && let Some(names) = list_names(settings, is_cluster_wide) {
+    if per_broker && let Some(names) = names_matching(settings, is_cluster_wide) {
         return Err(invalid_request(format!(
             "Cannot update these configs for one broker, use --entity-default: [{names}]"
         )));

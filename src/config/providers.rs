@@ -108,13 +108,13 @@ pub(crate) fn resolve_some(
     // `${PROVIDER:KEY}` or `${PROVIDER:PATH:KEY}`.
     let reference =
         Regex::new(r"\$\{([^}:]*):(?:([^}]*):)?([^}:]*)\}").expect("the pattern is a constant");
-    // `objects` and `secrets` cache what Kubernetes and Vault have answered, so that each is asked
+    // `kubernetes_cache` and `secrets` cache what Kubernetes and Vault have answered, so that each is asked
     // only once for a path. `secrets` is `None` if Vault is not to be asked.
     let mut providers = Providers {
         settings: settings.clone(),
         variables,
-        objects: BTreeMap::new(),
-        open_files: Vec::new(),
+        kubernetes_cache: BTreeMap::new(),
+        world_readable_files: Vec::new(),
         secrets: asks_vault.then(BTreeMap::new),
         from_vault: Vec::new(),
     };
@@ -135,11 +135,11 @@ pub(crate) fn resolve_some(
             providers.settings.insert(name.clone(), value.clone());
         }
 
-        // `open_files` has the files that were read for this setting and that everyone may read.
+        // `world_readable_files` has the files that were read for this setting and that everyone may read.
         // Warn only if the setting is a password, or is unknown and so may be one. A rack or an
         // address is no secret.
         let is_secret = matches!(keys::broker_kind(name), None | Some(Kind::Password));
-        for file in std::mem::take(&mut providers.open_files) {
+        for file in std::mem::take(&mut providers.world_readable_files) {
             let warning =
                 format!("{file} holds secrets and everyone may read it: run chmod o-r on it");
             if is_secret && !warnings.contains(&warning) {
@@ -168,9 +168,9 @@ struct Providers<'a> {
     settings: BTreeMap<String, String>,
     variables: &'a BTreeMap<String, String>,
     /// The objects of Kubernetes by resource and path. Each is read once, so that a key and its certificate match.
-    objects: BTreeMap<(&'static str, String), Values>,
+    kubernetes_cache: BTreeMap<(&'static str, String), Values>,
     /// The files of the current setting that everyone may read.
-    open_files: Vec<String>,
+    world_readable_files: Vec<String>,
     /// The secrets of Vault by their paths, each read once; none if Vault is not to be asked.
     secrets: Option<BTreeMap<String, Settings>>,
     /// The settings that have got a value from Vault.
@@ -191,8 +191,9 @@ impl Providers<'_> {
         let resolved = reference.replace_all(value, |captures: &Captures<'_>| {
             let [whole, provider, path, key] =
                 [0, 1, 2, 3].map(|group| captures.get(group).map_or("", |part| part.as_str()));
-            match self.get(name, provider, path, key) {
+            match self.resolve_reference(name, provider, path, key) {
                 Ok(Some(text)) => text,
+                // The reference stays as it is written.
                 Ok(None) => whole.to_string(),
                 Err(why) => {
                     problem.get_or_insert(BrokenReference {
@@ -214,7 +215,7 @@ impl Providers<'_> {
     /// Resolves the reference `${provider:path:key}` in the setting `name`. Returns `None` if the
     /// reference is to stay as text: there is no such provider, or it is Vault and Vault is not to
     /// be asked.
-    fn get(
+    fn resolve_reference(
         &mut self,
         name: &str,
         provider: &str,
@@ -252,20 +253,21 @@ impl Providers<'_> {
     }
 
     /// Returns the kind of a provider: by its name, or by its class if `config.providers` names it.
-    /// Returns `None` if there is no such provider.
+    /// Returns `None` if there is no such provider, and an error if its class is not supported.
     fn kind(&self, provider: &str) -> Result<Option<&'static str>, String> {
         let listed =
             self.settings.get("config.providers").map(|list| parse_list(list)).unwrap_or_default();
         let class = self.settings.get(&format!("config.providers.{provider}.class"));
+        let is_listed = listed.iter().any(|name| name == provider);
         // `vault` is built in, unless the operator has given that name to a class.
-        if provider == "vault" && (class.is_none() || !listed.iter().any(|name| name == provider)) {
+        if provider == "vault" && (class.is_none() || !is_listed) {
             return Ok(Some("vault"));
         }
         // Without a list, Kafka's three providers work under fixed names.
         if listed.is_empty() {
             return Ok(["file", "dir", "env"].into_iter().find(|kind| *kind == provider));
         }
-        if !listed.iter().any(|name| name == provider) {
+        if !is_listed {
             return Ok(None);
         }
 
@@ -339,7 +341,7 @@ impl Providers<'_> {
 
         // Each object is read once, by the function that the program has installed in
         // `READ_OBJECT`.
-        let values = match self.objects.entry((resource, path.to_owned())) {
+        let values = match self.kubernetes_cache.entry((resource, path.to_owned())) {
             Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(slot) => {
                 let read = READ_OBJECT.get().ok_or("this program cannot ask Kubernetes")?;
@@ -392,7 +394,7 @@ impl Providers<'_> {
 
         let mode = fs::metadata(&real).map_err(|error| error.to_string())?.permissions().mode();
         if mode & 0o004 != 0 {
-            self.open_files.push(file.display().to_string());
+            self.world_readable_files.push(file.display().to_string());
         }
         fs::read(&real).map_err(|error| error.to_string())
     }

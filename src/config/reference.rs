@@ -78,17 +78,17 @@ fn table(
     last_column: LastColumn,
     effect: impl Fn(&Key) -> Effect,
 ) {
-    let last = match last_column {
+    let last_heading = match last_column {
         LastColumn::UpdateMode => "changes",
         LastColumn::Fallback(_) => "of the node",
     };
     page.push_str(&format!(
-        "| key | meaning | type | default | valid values | importance | effect | {last} |\n|{}\n",
+        "| key | meaning | type | default | valid values | importance | effect | {last_heading} |\n|{}\n",
         "---|".repeat(8)
     ));
 
     for key in keys {
-        let last = match last_column {
+        let last_cell = match last_column {
             LastColumn::Fallback(node_key) => {
                 node_key(key).map(|name| format!("`{name}`")).unwrap_or_default()
             }
@@ -111,7 +111,7 @@ fn table(
             valid(key.validator),
             format!("{:?}", key.importance).to_lowercase(),
             effect,
-            last,
+            last_cell,
         ];
         page.push_str(&format!("| {} |\n", cells.join(" | ")));
     }

@@ -233,14 +233,8 @@ pub fn replaced(config: &Config) -> Vec<Ineffective> {
 /// Compares this broker's configuration file with that of the controller `id`. Returns the settings
 /// in either file that have no effect, because another value is the one that is applied.
 ///
-/// `controller_file` has the controller's safety settings, as [`in_file`] extracts them. Three
-/// cases are reported:
-///
-/// 1. The broker's file has a setting that the controller applies.
-/// 2. The controller's file has a setting that brokers apply, or that a dynamic setting overrides.
-///    This is skipped if the controller `is_broker` too, because that node reports on its file
-///    itself.
-/// 3. The broker's `default.replication.factor=1` undercuts the controller's value.
+/// `controller_file` has the controller's safety settings, as [`in_file`] extracts them.
+/// `is_broker` tells whether the controller is a broker too.
 pub fn beside_controller(
     config: &Config,
     (id, is_broker): (NodeId, bool),
@@ -248,46 +242,73 @@ pub fn beside_controller(
 ) -> Vec<Ineffective> {
     let broker_file = in_file(config);
     let controller = format!("controller {id}");
-    let deciding = format!("{controller} decides while it is active, and");
 
-    // `overruled` reports the lines of a file whose value differs from the one in force. For each
-    // key, its closure returns who holds that value and the value itself, or `None` if the line
-    // takes effect. `cluster_value` is the dynamic setting for all brokers, which overrides both
-    // files.
-    let mut ineffective = overruled(&broker_file, "the node's file", |key| {
-        let controller_decides = is_controller_setting(key) && cluster_value(config, key).is_none();
-        controller_decides.then(|| (deciding.as_str(), value_in(controller_file, key)))
-    });
-
+    let mut ineffective = unused_in_broker_file(config, &broker_file, &controller, controller_file);
+    // A controller that is also a broker reports on its file itself.
     if !is_broker {
-        ineffective.extend(overruled(
+        ineffective.extend(unused_in_controller_file(
+            config,
+            &broker_file,
+            &controller,
             controller_file,
-            &format!("the file of {controller}"),
-            |key| {
-                cluster_value(config, key).or_else(|| {
-                    BROKER_SETTINGS
-                        .contains(&key)
-                        .then(|| ("this broker", value_in(&broker_file, key)))
-                })
-            },
         ));
     }
-
-    // When a broker creates a topic on demand, it sends the replication factor of its own file, if
-    // that has one. The controller's default then does not apply.
-    let (_, replication_factor) = config.size_on_demand();
-    if let Some(factor) = controller_file.get(FACTOR)
-        && replication_factor == 1
-    {
-        ineffective.push(Ineffective {
-            cause: format!(
-                "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
-                 demand: its own file has 1"
-            ),
-            remedy: "remove that line, and restart the broker".to_owned(),
-        });
-    }
+    ineffective.extend(undercut_replication_factor(config, &controller, controller_file));
     ineffective
+}
+
+/// Finds the settings in the broker's file for which the controller applies another value.
+fn unused_in_broker_file(
+    config: &Config,
+    broker_file: &Settings,
+    controller: &str,
+    controller_file: &Settings,
+) -> Vec<Ineffective> {
+    // The message goes on with "has" and the controller's value.
+    let holder = format!("{controller} decides while it is active, and");
+    overruled(broker_file, "the node's file", |key| {
+        let controller_decides = is_controller_setting(key) && cluster_value(config, key).is_none();
+        controller_decides.then(|| (holder.as_str(), value_in(controller_file, key)))
+    })
+}
+
+/// Finds the settings in the controller's file that a dynamic setting overrides, or for which this
+/// broker applies another value.
+fn unused_in_controller_file(
+    config: &Config,
+    broker_file: &Settings,
+    controller: &str,
+    controller_file: &Settings,
+) -> Vec<Ineffective> {
+    overruled(controller_file, &format!("the file of {controller}"), |key| {
+        cluster_value(config, key).or_else(|| {
+            BROKER_SETTINGS.contains(&key).then(|| ("this broker", value_in(broker_file, key)))
+        })
+    })
+}
+
+/// Reports the controller's `default.replication.factor` if the broker's file sets that to 1.
+///
+/// When a broker creates a topic on demand, it sends the replication factor of its own file, if
+/// that has one. The controller's default then does not apply.
+fn undercut_replication_factor(
+    config: &Config,
+    controller: &str,
+    controller_file: &Settings,
+) -> Option<Ineffective> {
+    let (_, broker_factor) = config.size_on_demand();
+    let factor = controller_file.get(FACTOR)?;
+    if broker_factor != 1 {
+        return None;
+    }
+
+    Some(Ineffective {
+        cause: format!(
+            "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
+             demand: its own file has 1"
+        ),
+        remedy: "remove that line, and restart the broker".to_owned(),
+    })
 }
 
 /// The settings of this node's file that only the other role applies, for a check that cannot ask the other nodes.

@@ -131,9 +131,9 @@ impl Config {
         // `node.id` and `broker.id` stand for each other.
         tie_node_id(&mut originals);
         let mut warnings = check::unknown_keys(&originals);
-        let given = overlay.clone();
         // `given` keeps the dynamic settings as they are stored. `overlay` leaves out those that
         // cannot be used, with a warning.
+        let given = overlay.clone();
         let overlay = usable(&originals, overlay, &mut warnings);
         let values = parse_all(&effective(&originals, &overlay))?;
 
@@ -155,7 +155,7 @@ impl Config {
         // Fill in the roles, listeners, protocols and voters, which were left empty above.
         config.derive()?;
         check::check(&config)?;
-        config.warnings.extend(check::dubious(&config));
+        config.warnings.extend(check::likely_mistakes(&config));
         Ok(config)
     }
 

@@ -135,14 +135,14 @@ impl LogConfig {
         }
 
         // By size and by time: the local retention must not exceed the total one, and the lag of
-        // copying not the local retention. If copying is disabled, local and total retention must
-        // be equal. The keys in the messages are a topic's, so they have no prefix.
-        let both = [self.in_bytes(), self.in_ms()];
+        // copying must not exceed the local retention. If copying is disabled, local and total
+        // retention must be equal. The keys in the messages are a topic's, so they have no prefix.
+        let retention_limits = [self.in_bytes(), self.in_ms()];
         let key_prefix = "";
-        both.iter().try_for_each(|limits| limits.check_local(key_prefix))?;
-        both.iter().try_for_each(|limits| limits.check_lag(key_prefix))?;
+        retention_limits.iter().try_for_each(|limits| limits.check_local(key_prefix))?;
+        retention_limits.iter().try_for_each(|limits| limits.check_lag(key_prefix))?;
         if self.remote.copy_disable {
-            both.iter().try_for_each(|limits| limits.check_without_copying())?;
+            retention_limits.iter().try_for_each(|limits| limits.check_without_copying())?;
         }
 
         // An encrypted topic must not be copied to the remote store in clear text.

@@ -46,7 +46,7 @@ pub fn validate(setting: &str, text: &str, per_broker: bool) -> Result<(), Strin
 /// Parses a rule; none if the text is blank.
 fn parse(text: &str) -> Result<Option<RecordFilter>, String> {
     let mut condition = RecordFilter::parse(text).map_err(|error| error.to_string())?;
-    condition.iter_mut().try_for_each(bind)?;
+    condition.iter_mut().try_for_each(adapt_to_settings)?;
     Ok(condition)
 }
 
@@ -105,15 +105,15 @@ const fn is_number(kind: Kind) -> bool {
 /// Prepares a parsed condition, in place, for being applied to the settings of topics instead of
 /// the headers of records.
 ///
-/// A name alone comes to mean that the setting is true or not empty, and literals get their
+/// A bare name becomes a test that the setting is true or not empty, and literals get their
 /// canonical form. A comparison of a setting with a literal of another type is refused: it would
 /// have the same result for every topic, which can only be a mistake.
-fn bind(condition: &mut RecordFilter) -> Result<(), String> {
+fn adapt_to_settings(condition: &mut RecordFilter) -> Result<(), String> {
     match condition {
         RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
-            bind(left).and_then(|()| bind(right))
+            adapt_to_settings(left).and_then(|()| adapt_to_settings(right))
         }
-        RecordFilter::Not(inner) => bind(inner),
+        RecordFilter::Not(inner) => adapt_to_settings(inner),
 
         // A name alone becomes `name = 'true'` for a boolean, and `name != ''` for any other text.
         RecordFilter::Has(name) => {
@@ -132,17 +132,17 @@ fn bind(condition: &mut RecordFilter) -> Result<(), String> {
         }
         RecordFilter::Like(..) => Ok(()),
         RecordFilter::Compare(name, comparison, literal) => {
-            bind_literal(name, *comparison, literal)
+            adapt_literal(name, *comparison, literal)
         }
         RecordFilter::In(name, literals) => literals
             .iter_mut()
-            .try_for_each(|literal| bind_literal(name, Comparison::Equal, literal)),
+            .try_for_each(|literal| adapt_literal(name, Comparison::Equal, literal)),
     }
 }
 
 /// Checks that `literal` has the type of the setting `name`, and gives it its canonical form. For a
 /// limit of retention, -1 becomes infinity.
-fn bind_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Result<(), String> {
+fn adapt_literal(name: &str, comparison: Comparison, literal: &mut Literal) -> Result<(), String> {
     let kind = kind_of(name)?;
     match literal {
         Literal::Text(_) if is_number(kind) => Err(format!("compare {name} with a number")),

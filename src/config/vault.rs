@@ -108,8 +108,8 @@ impl Settings {
             transit_key: get("vault.transit.key").unwrap_or_default(),
             retry_time: duration(settings, "vault.retry.timeout.ms")?,
             // How long to wait for another program to replace an invalid token. Five refresh
-            // intervals are ten minutes by default, and Vault's agent pauses for up to five between
-            // its attempts.
+            // intervals are ten minutes by default, and Vault's agent pauses for up to five minutes
+            // between its attempts.
             replacement_time: duration(settings, "vault.refresh.interval.ms")? * 5,
         })
     }

@@ -17,18 +17,18 @@ struct Role {
     /// The user name if no variable gives one.
     usual_user: &'static str,
     /// The setting that names the role's SASL mechanism.
-    mechanism: &'static str,
+    mechanism_key: &'static str,
 }
 
 const BROKERS: Role = Role {
     name: "INTER_BROKER",
     usual_user: "user",
-    mechanism: "sasl.mechanism.inter.broker.protocol",
+    mechanism_key: "sasl.mechanism.inter.broker.protocol",
 };
 const CONTROLLERS: Role = Role {
     name: "CONTROLLER",
     usual_user: "controller_user",
-    mechanism: "sasl.mechanism.controller.protocol",
+    mechanism_key: "sasl.mechanism.controller.protocol",
 };
 
 fn setting<'a>(settings: &'a Map, name: &str) -> &'a str {
@@ -46,97 +46,94 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
 /// as which nodes log in to controllers. The last two are described by the roles [`BROKERS`] and
 /// [`CONTROLLERS`]. `secret` is a random password, for a node that only logs in to itself.
 ///
-/// For each listener and mechanism, this writes one JAAS login module, which has the login of this
-/// node at that listener and, for PLAIN, the users that the listener accepts.
+/// `start` is what the container starts the node with.
 pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<(), String> {
-    let mut settings = start.settings.clone();
-    let controller_listeners = setting(&start.settings, "controller.listener.names").to_uppercase();
+    let given_settings = &start.settings;
+    let controller_listeners = setting(given_settings, "controller.listener.names").to_uppercase();
     let controller_listeners: Vec<&str> = list_items(&controller_listeners).collect();
-
-    // Find the listeners that use SASL. Besides the node's own, these include the controller
-    // listeners, at which a broker logs in without having them itself. But if the operator has
-    // given one JAAS login for all listeners and no controller password, that login serves there
-    // too.
-    let has_login = settings.contains_key("sasl.jaas.config")
-        || non_empty(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
-    let has_controller_login =
-        has_login && non_empty(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
-    let remote_listeners = if has_controller_login { &[][..] } else { &controller_listeners[..] };
-    let mut listeners = protocols(&settings, remote_listeners);
-    listeners.retain(|(_, protocol)| protocol.starts_with("SASL"));
+    let listeners = sasl_listeners(variables, given_settings, &controller_listeners);
     if listeners.is_empty() {
         return Ok(());
     }
 
+    // Defaults go into a copy, so that `given_settings` still tells what the operator has set.
+    let mut settings = given_settings.clone();
     insert_default(&mut settings, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     let enabled = setting(&settings, "sasl.enabled.mechanisms").to_owned();
     let enabled: Vec<&str> = list_items(&enabled).collect();
+
     let clients = clients(variables)?;
     let is_broker = setting(&settings, "process.roles").contains("broker");
-    // A node logs in only to itself if it is a broker and the cluster's only controller.
-    let secret = (is_broker && super::is_only_controller(start)).then_some(secret);
-    let users = Users { variables, settings: &start.settings, clients: &clients, secret };
-    let inter_broker = inter_broker_listener(&start.settings);
+    let logs_in_only_to_itself = is_broker && super::is_only_controller(start);
+    let users = Users {
+        variables,
+        settings: given_settings,
+        clients: &clients,
+        secret: logs_in_only_to_itself.then_some(secret),
+    };
+    let mut initial_logins = users.given_with_each_mechanism(&enabled);
 
-    // `initial_logins` collects pairs of mechanism and user, from which the SCRAM users for a new
-    // cluster are taken at the end. Every user whose password is in the variables gets every
-    // enabled mechanism.
-    let mut given_users = clients.clone();
-    given_users.extend([&BROKERS, &CONTROLLERS].into_iter().filter_map(|role| users.given(role)));
-    let mut initial_logins: Vec<_> = enabled
-        .iter()
-        .flat_map(|mechanism| given_users.iter().map(|user| (*mechanism, user.clone())))
-        .collect();
-
-    for (listener, _) in &listeners {
-        // Find out which user the nodes have at this listener, and whether this node logs in there.
-        // Nodes log in at the first controller listener, and brokers at the inter-broker listener.
-        let is_controller_listener = controller_listeners.contains(&listener.as_str());
-        let (role, logs_in_here) = if is_controller_listener {
-            (Some(&CONTROLLERS), listener == controller_listeners[0])
-        } else if *listener == inter_broker {
-            (Some(&BROKERS), is_broker)
-        } else {
-            (None, false)
-        };
-        // If this node logs in here, a missing password is an error. Otherwise the user is
-        // optional.
-        let node_user = match role {
-            Some(role) if logs_in_here => users.needed(role, listener)?,
-            Some(role) => users.given(role),
-            None => None,
-        };
-        let node_mechanism = role.map_or("", |role| setting(&start.settings, role.mechanism));
-        initial_logins.extend(node_user.clone().map(|user| (node_mechanism, user)));
+    for listener in &listeners {
+        let node = users.node_login(listener, &controller_listeners, is_broker)?;
+        initial_logins.extend(node.user.clone().map(|user| (node.mechanism, user)));
 
         // A controller listener accepts only the nodes' mechanism, and no clients.
-        let mechanisms = if is_controller_listener && !node_mechanism.is_empty() {
+        let is_controller_listener = controller_listeners.contains(&listener.as_str());
+        let accepted = if is_controller_listener { &[][..] } else { &clients[..] };
+        let mechanisms = if is_controller_listener && !node.mechanism.is_empty() {
             let key = format!("listener.name.{}.sasl.enabled.mechanisms", listener.to_lowercase());
-            insert_default(&mut settings, key, node_mechanism);
-            vec![node_mechanism]
+            insert_default(&mut settings, key, node.mechanism);
+            vec![node.mechanism]
         } else {
             enabled.clone()
         };
-        let accepted = if is_controller_listener { &[][..] } else { &clients[..] };
-        // If the operator has mounted a JAAS file, that has the logins already.
-        if users.are_in_a_file() {
+
+        // A JAAS file that the operator has mounted has the login modules already.
+        if users.has_jaas_file() {
             continue;
         }
         for mechanism in mechanisms {
-            if let Some(module) = login_module(mechanism, node_user.as_ref(), accepted) {
+            if let Some(module) = login_module(mechanism, node.user.as_ref(), accepted) {
                 insert_default(&mut settings, jaas_key(listener, mechanism), module);
             }
         }
     }
 
-    let is_for_clients =
-        listeners.iter().any(|(name, _)| !controller_listeners.contains(&name.as_str()));
-    if is_for_clients && clients.is_empty() && !users.are_in_a_file() {
+    let has_client_listener =
+        listeners.iter().any(|name| !controller_listeners.contains(&name.as_str()));
+    if has_client_listener && clients.is_empty() && !users.has_jaas_file() {
         start.warnings.push(NO_CLIENTS.to_owned());
     }
     start.users = scram_users(initial_logins);
     start.settings = settings;
     Ok(())
+}
+
+/// Returns the names of the SASL listeners for which the node needs a JAAS login module.
+///
+/// These are its own listeners and the controller listeners, at which a broker logs in without
+/// having them itself.
+fn sasl_listeners(variables: &Map, settings: &Map, controller_listeners: &[&str]) -> Vec<String> {
+    let has_general_login = settings.contains_key("sasl.jaas.config")
+        || non_empty(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
+    let has_controller_password = non_empty(variables, "KAFKA_CONTROLLER_PASSWORD").is_some();
+    // The operator's login for all listeners also serves at the controllers, unless they have a
+    // password of their own.
+    let remote_listeners =
+        if has_general_login && !has_controller_password { &[][..] } else { controller_listeners };
+
+    protocols(settings, remote_listeners)
+        .into_iter()
+        .filter(|(_, protocol)| protocol.starts_with("SASL"))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// How nodes log in at one listener.
+struct NodeLogin<'a> {
+    /// Empty if no setting names a mechanism, or if the listener is only for clients.
+    mechanism: &'a str,
+    user: Option<User>,
 }
 
 const NO_CLIENTS: &str =
@@ -170,8 +167,41 @@ struct Users<'a> {
     secret: Option<&'a str>,
 }
 
-impl Users<'_> {
-    fn are_in_a_file(&self) -> bool {
+impl<'a> Users<'a> {
+    /// Pairs each of `mechanisms` with each user whose password is in the variables.
+    fn given_with_each_mechanism<'m>(&self, mechanisms: &[&'m str]) -> Vec<(&'m str, User)> {
+        let mut users = self.clients.to_vec();
+        users.extend([&BROKERS, &CONTROLLERS].into_iter().filter_map(|role| self.given(role)));
+        mechanisms
+            .iter()
+            .flat_map(|mechanism| users.iter().map(|user| (*mechanism, user.clone())))
+            .collect()
+    }
+
+    /// Returns how nodes log in at `listener`. All nodes log in at the first controller listener,
+    /// and brokers at the inter-broker listener.
+    ///
+    /// # Errors
+    /// This node logs in at `listener`, and its mechanism or password is missing.
+    fn node_login(
+        &self,
+        listener: &str,
+        controller_listeners: &[&str],
+        is_broker: bool,
+    ) -> Result<NodeLogin<'a>, String> {
+        let (role, logs_in_here) = if controller_listeners.contains(&listener) {
+            (&CONTROLLERS, listener == controller_listeners[0])
+        } else if listener == inter_broker_listener(self.settings) {
+            (&BROKERS, is_broker)
+        } else {
+            return Ok(NodeLogin { mechanism: "", user: None });
+        };
+
+        let user = if logs_in_here { self.own_user(role, listener)? } else { self.given(role) };
+        Ok(NodeLogin { mechanism: setting(self.settings, role.mechanism_key), user })
+    }
+
+    fn has_jaas_file(&self) -> bool {
         self.settings.contains_key(JAAS_FILE)
     }
 
@@ -186,32 +216,35 @@ impl Users<'_> {
         Some((self.name(role), password.to_owned()))
     }
 
-    /// Returns the name and password with which this node logs in at `listener` in `role`. The
-    /// password is the first that exists of: the role's own variable, that of a client user with
-    /// the same name, and the random secret. Returns `None` if none is given and the login needs
-    /// none from here.
+    /// Returns the name and password with which this node logs in at `listener`. `role` says
+    /// whether it logs in to brokers or to controllers.
+    ///
+    /// The password is the first that exists of: the role's own variable, that of a client user
+    /// with the same name, and the random secret. `None` means that no password is needed.
     ///
     /// # Errors
     /// The mechanism or the password is missing.
-    fn needed(&self, role: &Role, listener: &str) -> Result<Option<User>, String> {
-        let mechanism = setting(self.settings, role.mechanism);
+    fn own_user(&self, role: &Role, listener: &str) -> Result<Option<User>, String> {
+        let mechanism = setting(self.settings, role.mechanism_key);
         // Without a named mechanism, Kafka's default GSSAPI applies. That is surely a mistake
         // unless some setting mentions Kerberos, or a JAAS file may do so.
         let has_kerberos = self.settings.values().any(|value| value.contains("GSSAPI"));
-        if mechanism.is_empty() && !has_kerberos && !self.are_in_a_file() {
-            let variable = role.mechanism.replace('.', "_").to_uppercase();
+        if mechanism.is_empty() && !has_kerberos && !self.has_jaas_file() {
+            let variable = role.mechanism_key.replace('.', "_").to_uppercase();
             return Err(format!(
                 "nodes log in at {listener}: set KAFKA_CFG_{variable}, such as to PLAIN"
             ));
         }
 
-        // No password is needed if a JAAS file or an explicit setting has the login, or if the
-        // mechanism is neither PLAIN nor SCRAM, in which case `login_module` returns `None`.
-        let needs_no_password = self.are_in_a_file()
-            || self.settings.contains_key(&jaas_key(listener, mechanism))
-            || login_module(mechanism, None, &[]).is_none();
-        if needs_no_password || self.given(role).is_some() {
-            return Ok(self.given(role));
+        if let Some(user) = self.given(role) {
+            return Ok(Some(user));
+        }
+
+        let has_explicit_login =
+            self.has_jaas_file() || self.settings.contains_key(&jaas_key(listener, mechanism));
+        let uses_password = mechanism == "PLAIN" || mechanism.starts_with("SCRAM");
+        if has_explicit_login || !uses_password {
+            return Ok(None);
         }
 
         let name = self.name(role);

@@ -185,7 +185,7 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
         if image == Image::Bitnami {
             // That image starts from the `server.properties` that comes with Kafka, so add its
             // settings.
-            add_packaged(&mut start);
+            add_packaged_settings(&mut start);
             find_jaas_file(variables, &mut start.settings, read);
             logins::add(variables, secret, &mut start)?;
             start.tools = Some(logins::tool_settings(variables, &start.settings));
@@ -233,7 +233,7 @@ fn is_formatted(folder: &str, read: Read<'_>) -> bool {
 }
 
 /// Adds the [`PACKAGED`] settings, and warns if they put a cluster's data on one node.
-fn add_packaged(start: &mut Start) {
+fn add_packaged_settings(start: &mut Start) {
     let mut unreplicated = Vec::new();
     for (name, value) in PACKAGED {
         if !start.settings.contains_key(name) && name.ends_with("factor") {
@@ -291,8 +291,8 @@ fn normalize_variables(image: Image, variables: &Map, read: Read<'_>) -> Result<
     }
 
     // Translate the legacy names. One of them would move the data: earlier releases of Vltava
-    // ignored `KAFKA_LOGS_DIRS`. So keep ignoring it if there is data in the directories that they
-    // used.
+    // ignored `KAFKA_LOGS_DIRS`. So keep ignoring it if there is data in the directories that those
+    // releases used.
     let folders =
         protection::non_empty(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data_folder());
     let has_data = list_items(folders).any(|folder| is_formatted(folder, read));
@@ -359,7 +359,7 @@ fn read_mounted_settings(
 /// The settings are written for ZooKeeper, or required variables are missing.
 fn add_image_defaults(image: Image, settings: &mut Map) -> Result<(), String> {
     // Treat an empty `…listeners` setting as not set.
-    settings.retain(|name, value| !value.trim().is_empty() || !name.ends_with("listeners"));
+    settings.retain(|name, value| !(value.trim().is_empty() && name.ends_with("listeners")));
 
     let has_roles = settings.contains_key("process.roles");
     if !has_roles && settings.keys().any(|name| name.starts_with("zookeeper.")) {

@@ -268,8 +268,9 @@ pub(super) fn definition_order() -> &'static [usize] {
 
 /// The names under which a broker's key may be set, the strongest first: the finer unit of time wins.
 ///
-/// `listener.name.<listener>.[<mechanism>.]<key>` falls back to `<key>` where `listeners_too`.
-pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
+/// `listener.name.<listener>.[<mechanism>.]<key>` falls back to `<key>` if
+/// `includes_key_without_listener` is set.
+pub(crate) fn broker_synonyms(name: &str, includes_key_without_listener: bool) -> Vec<String> {
     const ROLL: &[&str] = &["log.roll.ms", "log.roll.hours"];
     const JITTER: &[&str] = &["log.roll.jitter.ms", "log.roll.jitter.hours"];
     const FLUSH: &[&str] = &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"];
@@ -287,7 +288,7 @@ pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
     }
     let mut names = vec![name.to_string()];
     if let Some(base) = listener_key(name)
-        && listeners_too
+        && includes_key_without_listener
     {
         names.push(base.to_string());
     }

@@ -162,55 +162,61 @@ pub enum Unit {
 
 /// The broker keys that a topic's key falls back to, the winner first.
 pub fn topic_synonyms(name: &str) -> &'static [TopicSynonym] {
-    const fn same(name: &'static str) -> TopicSynonym {
+    const fn same_unit(name: &'static str) -> TopicSynonym {
         TopicSynonym { name, unit: Unit::Same }
     }
     const fn hours(name: &'static str) -> TopicSynonym {
         TopicSynonym { name, unit: Unit::Hours }
     }
-    const MINUTES: TopicSynonym =
+    const RETENTION_MINUTES: TopicSynonym =
         TopicSynonym { name: "log.retention.minutes", unit: Unit::Minutes };
     match name {
-        "cleanup.policy" => const { &[same("log.cleanup.policy")] },
-        "compression.gzip.level" => const { &[same("compression.gzip.level")] },
-        "compression.lz4.level" => const { &[same("compression.lz4.level")] },
-        "compression.type" => const { &[same("compression.type")] },
-        "compression.zstd.level" => const { &[same("compression.zstd.level")] },
-        "delete.retention.ms" => const { &[same("log.cleaner.delete.retention.ms")] },
-        "encryption.key" => const { &[same("log.encryption.key")] },
-        "file.delete.delay.ms" => const { &[same("log.segment.delete.delay.ms")] },
-        "flush.messages" => const { &[same("log.flush.interval.messages")] },
+        "cleanup.policy" => const { &[same_unit("log.cleanup.policy")] },
+        "compression.gzip.level" => const { &[same_unit("compression.gzip.level")] },
+        "compression.lz4.level" => const { &[same_unit("compression.lz4.level")] },
+        "compression.type" => const { &[same_unit("compression.type")] },
+        "compression.zstd.level" => const { &[same_unit("compression.zstd.level")] },
+        "delete.retention.ms" => const { &[same_unit("log.cleaner.delete.retention.ms")] },
+        "encryption.key" => const { &[same_unit("log.encryption.key")] },
+        "file.delete.delay.ms" => const { &[same_unit("log.segment.delete.delay.ms")] },
+        "flush.messages" => const { &[same_unit("log.flush.interval.messages")] },
         "flush.ms" => {
-            const { &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")] }
+            const { &[same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")] }
         }
-        "index.interval.bytes" => const { &[same("log.index.interval.bytes")] },
-        "local.retention.bytes" => const { &[same("log.local.retention.bytes")] },
-        "local.retention.ms" => const { &[same("log.local.retention.ms")] },
-        "max.compaction.lag.ms" => const { &[same("log.cleaner.max.compaction.lag.ms")] },
-        "max.decompressed.message.bytes" => const { &[same("max.decompressed.message.bytes")] },
-        "max.message.bytes" => const { &[same("message.max.bytes")] },
-        "message.timestamp.after.max.ms" => const { &[same("log.message.timestamp.after.max.ms")] },
+        "index.interval.bytes" => const { &[same_unit("log.index.interval.bytes")] },
+        "local.retention.bytes" => const { &[same_unit("log.local.retention.bytes")] },
+        "local.retention.ms" => const { &[same_unit("log.local.retention.ms")] },
+        "max.compaction.lag.ms" => const { &[same_unit("log.cleaner.max.compaction.lag.ms")] },
+        "max.decompressed.message.bytes" => {
+            const { &[same_unit("max.decompressed.message.bytes")] }
+        }
+        "max.message.bytes" => const { &[same_unit("message.max.bytes")] },
+        "message.timestamp.after.max.ms" => {
+            const { &[same_unit("log.message.timestamp.after.max.ms")] }
+        }
         "message.timestamp.before.max.ms" => {
-            const { &[same("log.message.timestamp.before.max.ms")] }
+            const { &[same_unit("log.message.timestamp.before.max.ms")] }
         }
-        "message.timestamp.type" => const { &[same("log.message.timestamp.type")] },
-        "min.cleanable.dirty.ratio" => const { &[same("log.cleaner.min.cleanable.ratio")] },
-        "min.compaction.lag.ms" => const { &[same("log.cleaner.min.compaction.lag.ms")] },
-        "min.insync.replicas" => const { &[same("min.insync.replicas")] },
-        "preallocate" => const { &[same("log.preallocate")] },
-        "remote.copy.lag.bytes" => const { &[same("log.remote.copy.lag.bytes")] },
-        "remote.copy.lag.ms" => const { &[same("log.remote.copy.lag.ms")] },
-        "retention.bytes" => const { &[same("log.retention.bytes")] },
+        "message.timestamp.type" => const { &[same_unit("log.message.timestamp.type")] },
+        "min.cleanable.dirty.ratio" => const { &[same_unit("log.cleaner.min.cleanable.ratio")] },
+        "min.compaction.lag.ms" => const { &[same_unit("log.cleaner.min.compaction.lag.ms")] },
+        "min.insync.replicas" => const { &[same_unit("min.insync.replicas")] },
+        "preallocate" => const { &[same_unit("log.preallocate")] },
+        "remote.copy.lag.bytes" => const { &[same_unit("log.remote.copy.lag.bytes")] },
+        "remote.copy.lag.ms" => const { &[same_unit("log.remote.copy.lag.ms")] },
+        "retention.bytes" => const { &[same_unit("log.retention.bytes")] },
         "retention.ms" => {
-            const { &[same("log.retention.ms"), MINUTES, hours("log.retention.hours")] }
+            const { &[same_unit("log.retention.ms"), RETENTION_MINUTES, hours("log.retention.hours")] }
         }
-        "segment.bytes" => const { &[same("log.segment.bytes")] },
-        "segment.index.bytes" => const { &[same("log.index.size.max.bytes")] },
+        "segment.bytes" => const { &[same_unit("log.segment.bytes")] },
+        "segment.index.bytes" => const { &[same_unit("log.index.size.max.bytes")] },
         "segment.jitter.ms" => {
-            const { &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")] }
+            const { &[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")] }
         }
-        "segment.ms" => const { &[same("log.roll.ms"), hours("log.roll.hours")] },
-        "unclean.leader.election.enable" => const { &[same("unclean.leader.election.enable")] },
+        "segment.ms" => const { &[same_unit("log.roll.ms"), hours("log.roll.hours")] },
+        "unclean.leader.election.enable" => {
+            const { &[same_unit("unclean.leader.election.enable")] }
+        }
         _ => &[],
     }
 }

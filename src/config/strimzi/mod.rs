@@ -139,7 +139,8 @@ pub fn complete(
     // would restart the node.
     let mut vltava_variables = variables.clone();
     vltava_variables.retain(|name, _| name.starts_with("VLTAVA_"));
-    let (from_variables, mut warnings) = settings_in_container(&vltava_variables, &Map::new());
+    let no_file = Map::new();
+    let (from_variables, mut warnings) = settings_in_container(&vltava_variables, &no_file);
     for (name, value) in from_variables {
         let is_http_listener_setting = ["console", "registry"]
             .iter()

@@ -46,19 +46,22 @@ const fn merged<const COUNT: usize>() -> [Key; COUNT] {
     let mut taken = [0; TABLES.len()];
     let mut at = 0;
     while at < COUNT {
-        let mut first = None;
+        // The table whose next key comes first, and the name of that key.
+        let mut smallest = None;
         let mut table = 0;
         while table < TABLES.len() {
             if taken[table] < TABLES[table].len() {
                 let key = &TABLES[table][taken[table]];
-                first = match first {
-                    Some((known, name)) if precedes(name, key.name) => Some((known, name)),
+                smallest = match smallest {
+                    Some((best_table, name)) if precedes(name, key.name) => {
+                        Some((best_table, name))
+                    }
                     _ => Some((table, key.name)),
                 };
             }
             table += 1;
         }
-        if let Some((table, _)) = first {
+        if let Some((table, _)) = smallest {
             merged[at] = TABLES[table][taken[table]];
             taken[table] += 1;
         }
