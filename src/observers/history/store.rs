@@ -62,21 +62,21 @@ impl Store {
         // is a year ahead would outlast all others.
         let time = event.time.min(now);
         let class = event.class() as usize;
-        let index = &mut self.classes[class];
-        index.bytes += json.len() + OVERHEAD_BYTES;
-        index.by_time.insert((time, id));
+        let stored_class = &mut self.classes[class];
+        stored_class.bytes += json.len() + OVERHEAD_BYTES;
+        stored_class.by_time.insert((time, id));
         self.events.insert(id, StoredEvent { json, time, class });
         self.added += 1;
 
-        while index.bytes > self.class_bytes_max
-            && let Some((time, oldest)) = index.by_time.pop_first()
+        while stored_class.bytes > self.class_bytes_max
+            && let Some((oldest_time, oldest)) = stored_class.by_time.pop_first()
         {
-            index.bytes -= self
+            stored_class.bytes -= self
                 .events
                 .remove(&oldest)
                 .map_or(0, |dropped| dropped.json.len() + OVERHEAD_BYTES);
             // Remember up to which time the history is incomplete.
-            index.dropped_until = index.dropped_until.max(time).min(now);
+            stored_class.dropped_until = stored_class.dropped_until.max(oldest_time).min(now);
         }
         true
     }

@@ -109,7 +109,8 @@ impl Telemetry {
     /// its metrics for the next scrapes.
     ///
     /// # Errors
-    /// Kafka's: `INVALID_REQUEST` after the last push, `THROTTLING_QUOTA_EXCEEDED`, `UNKNOWN_SUBSCRIPTION_ID`,
+    /// Kafka's: `INVALID_REQUEST` if the client has marked an earlier push as its last,
+    /// `THROTTLING_QUOTA_EXCEEDED`, `UNKNOWN_SUBSCRIPTION_ID`,
     /// `UNSUPPORTED_COMPRESSION_TYPE`, `TELEMETRY_TOO_LARGE`, `INVALID_RECORD`.
     pub fn push(
         &self,
@@ -120,16 +121,16 @@ impl Telemetry {
     ) -> Result<(), ErrorCode> {
         let mut state = self.state.lock();
         let instance = state.instance(configs, client, now);
-        let verdict = validate_push(instance, push, self.push_bytes_max, now);
+        let validated_codec = validate_push(instance, push, self.push_bytes_max, now);
         // The client's state changes even if the push is refused. `terminating` marks its last
         // push. After the two errors below, it may ask for its subscription again at once.
         instance.terminating = push.terminating;
         instance.must_ask = matches!(
-            verdict,
+            validated_codec,
             Err(ErrorCode::UnknownSubscriptionId | ErrorCode::UnsupportedCompressionType)
         );
         let interval_ms = Millis::from(instance.subscription.interval_ms);
-        let codec = verdict?;
+        let codec = validated_codec?;
         drop(state);
 
         // Decompress and decode without the lock.

@@ -83,7 +83,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Point>> {
 }
 
 /// Decodes a `Metric`, and appends its points if it is a gauge or a sum. Skips points whose name or
-/// attributes are too long. Returns `None` if the bytes are malformed.
+/// attributes are too long, and those beyond [`POINTS_MAX`]. Returns `None` if the bytes are
+/// malformed.
 fn decode_metric(bytes: &[u8], points: &mut Vec<Point>) -> Option<()> {
     let mut name = "";
     let mut data_points: Vec<&[u8]> = Vec::new();

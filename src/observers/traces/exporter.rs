@@ -116,7 +116,7 @@ impl Sender {
         loop {
             let wait =
                 due.map_or(IDLE_WAIT, |due: Instant| due.saturating_duration_since(Instant::now()));
-            let mut flushed = None;
+            let mut flush_signal = None;
             match received.recv_timeout(wait) {
                 Ok(Item::Span(span)) => {
                     batch.push(span);
@@ -125,7 +125,7 @@ impl Sender {
                         continue;
                     }
                 }
-                Ok(Item::Flush(done)) => flushed = Some(done),
+                Ok(Item::Flush(done)) => flush_signal = Some(done),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -136,19 +136,19 @@ impl Sender {
             }
             due = None;
             // This tells `Exporter::flush` that the spans are sent.
-            drop(flushed);
+            drop(flush_signal);
         }
     }
 
     /// Sends a batch, in at most three attempts. Logs it and counts it as lost if none succeeds.
     fn export(&mut self, batch: &[Span]) {
         let now = Now { instant: Instant::now(), unix_ms: Clock::System.now() };
-        let export = encode(batch, &self.settings.resource, now, &mut self.random);
+        let spans = encode(batch, &self.settings.resource, now, &mut self.random);
 
         let mut why = String::new();
         // Each attempt has the pause that follows its failure. The last has none.
         for mut pause in PAUSES.into_iter().map(Some).chain([None]) {
-            match self.post(&export) {
+            match self.post(&spans) {
                 Ok(answer) if (200..300).contains(&answer.status) => {
                     // The collector may have refused some of the spans, which are not sent again.
                     // Log those, and the number of spans that were dropped earlier.

@@ -47,6 +47,13 @@ pub(super) fn export(json: &Value) -> Vec<u8> {
     message("", json)
 }
 
+/// Appends a field that has a length: its tag, the length, and `content`.
+fn write_bytes_field(out: &mut Vec<u8>, number: u64, content: &[u8]) {
+    write_unsigned(out, number << 3 | BYTES);
+    write_unsigned(out, content.len() as u64);
+    out.extend_from_slice(content);
+}
+
 /// Encodes a JSON object as a protobuf message. An array becomes a repeated field. `outer` is the
 /// name of the field that holds the object, which is needed to look up the numbers of its fields.
 fn message(outer: &str, json: &Value) -> Vec<u8> {
@@ -58,23 +65,21 @@ fn message(outer: &str, json: &Value) -> Vec<u8> {
             let text = value.as_str().unwrap_or_default();
             // OTLP's JSON has integers of 64 bits as strings.
             let integer = || value.as_i64().or_else(|| text.parse().ok()).unwrap_or(0);
-            let (wire_type, content) = match kind {
-                Kind::Message => (BYTES, message(name, value)),
-                Kind::Text => (BYTES, text.into()),
-                Kind::Id => (BYTES, from_hex(text).unwrap_or_default()),
-                // A varint has no content of its own. Its value is written below, after the tag.
-                Kind::Number => (VARINT, Vec::new()),
-                Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
-            };
-
-            // A field is its tag, then a length or the varint's value, and then its content.
-            write_unsigned(&mut out, number << 3 | wire_type);
-            match wire_type {
-                BYTES => write_unsigned(&mut out, content.len() as u64),
-                VARINT => write_unsigned(&mut out, integer() as u64),
-                _ => {}
+            match kind {
+                Kind::Message => write_bytes_field(&mut out, number, &message(name, value)),
+                Kind::Text => write_bytes_field(&mut out, number, text.as_bytes()),
+                Kind::Id => {
+                    write_bytes_field(&mut out, number, &from_hex(text).unwrap_or_default())
+                }
+                Kind::Number => {
+                    write_unsigned(&mut out, number << 3 | VARINT);
+                    write_unsigned(&mut out, integer() as u64);
+                }
+                Kind::Time => {
+                    write_unsigned(&mut out, number << 3 | FIXED_64);
+                    out.extend(integer().to_le_bytes());
+                }
             }
-            out.extend(content);
         }
     }
     out
