@@ -45,7 +45,7 @@ fn a_produce_of_many_compressed_batches_yields_to_others() {
         let session = session(ListenerKind::Broker, "User:ANONYMOUS");
         let request = packed();
         let (answer, is_long) = tokio::join!(biased; node.ask_as(&session, &request, PRODUCE), async {
-            session.is_long.load(Ordering::Relaxed)
+            session.blocks_next_request.load(Ordering::Relaxed)
         });
         assert!(is_long, "it was unpacked on the connection's thread");
         let answer = answer.expect("an answer");

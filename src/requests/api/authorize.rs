@@ -225,10 +225,10 @@ impl Call {
         let permission = line.permission;
         let action = line.action;
         let is_allowed = line.rule.is_allowed();
-        let is_probe = !is_allowed && permission.audit == AuditLevel::Probe;
+        let is_denied_probe = !is_allowed && permission.audit == AuditLevel::Probe;
         // Allowed requests between nodes are routine, and very frequent.
         let is_routine = is_allowed && permission.operation == Operation::ClusterAction;
-        if is_probe || is_routine || !audit.wants(is_allowed, action.name) {
+        if is_denied_probe || is_routine || !audit.wants(is_allowed, action.name) {
             return;
         }
 

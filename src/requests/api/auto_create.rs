@@ -37,17 +37,17 @@ pub(crate) async fn create(
     names: BTreeSet<String>,
     mutations: Option<Arc<Mutations>>,
 ) -> HashMap<String, ErrorCode> {
-    let ask = async |request: CreateTopicsRequest, asker: RequestContext| {
-        let asker = RequestContext { mutations, ..asker };
-        forward::ask_for_client(call, request, asker).await
+    let ask = async |request: CreateTopicsRequest, request_context: RequestContext| {
+        let request_context = RequestContext { mutations, ..request_context };
+        forward::ask_for_client(call, request, request_context).await
     };
     create_by(&call.context, names, ask).await
 }
 
 /// Creates the topic of a coordinator on behalf of this node.
 pub async fn create_internal(context: &Context, name: &str) {
-    let ask = async |request: CreateTopicsRequest, asker: RequestContext| {
-        context.controller.send_with(request, asker).await
+    let ask = async |request: CreateTopicsRequest, request_context: RequestContext| {
+        context.controller.send_with(request, request_context).await
     };
     create_by(context, BTreeSet::from([name.to_owned()]), ask).await;
 }
@@ -73,10 +73,10 @@ async fn create_by(
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
     // Take the topics that break the operator's rules out of the request. Their errors are merged
     // with the controller's results below.
-    let refused_by_rules = topic_rules::refuse_topics(context, &mut request).await;
+    let refused_by_rules = topic_rules::take_out_refused_topics(context, &mut request).await;
     // The version and the deadline under which the controller handles the request.
-    let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
-    let response = tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
+    let request_context = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
+    let response = tokio::time::timeout(CREATE_TIMEOUT, ask(request, request_context))
         .await
         .unwrap_or(Err(ErrorCode::RequestTimedOut));
 

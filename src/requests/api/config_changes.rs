@@ -254,7 +254,7 @@ pub(super) fn check_node(config: &Config, name: &str) -> Result<(), ApiError> {
 
 /// Whether the request came to a broker, which validates its own settings. A controller accepts settings of brokers as
 /// they are: it does not have the broker's configuration file, and the broker has validated them.
-pub(super) fn validates_broker_settings(call: &Call) -> bool {
+pub(super) fn is_on_broker_listener(call: &Call) -> bool {
     call.session.kind == ListenerKind::Broker
 }
 

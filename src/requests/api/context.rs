@@ -106,13 +106,13 @@ pub struct Session {
     pub mute: Mute,
     /// Whether the last request was too large to be started within one time slice. If so, the next request waits until
     /// all batches of that one are handed to their partitions.
-    pub is_long: AtomicBool,
+    pub blocks_next_request: AtomicBool,
     /// A large response to a long request holds a clone until it is sent, so the count of
     /// references tells whether the connection has such a response.
     pub long_response: Arc<()>,
     /// The bytes of the last request that wait to be uploaded in a shared diskless object. They count towards
     /// `diskless.buffer.bytes` instead of the request memory.
-    pub collected: AtomicUsize,
+    pub diskless_bytes: AtomicUsize,
     /// Dropped with the connection. Fetch sessions use it to tell which connection owns them.
     pub alive: Arc<()>,
     /// Set when an enveloped request has reached a node without the active controller.
@@ -178,6 +178,11 @@ impl Mute {
 }
 
 impl Session {
+    /// Whether this is the session of a request that a broker has forwarded in an Envelope.
+    pub(crate) const fn is_forwarded(&self) -> bool {
+        self.misdirected.is_some()
+    }
+
     /// The peer; `User:ANONYMOUS` until it is authenticated.
     pub fn principal(&self) -> &Principal {
         self.authentication.principal()

@@ -28,6 +28,24 @@ impl Call {
     }
 }
 
+/// The caller's permissions on each type of resource that an event can concern.
+struct CallerRights<'a> {
+    cluster: Rights<'a>,
+    topics: Rights<'a>,
+    groups: Rights<'a>,
+}
+
+impl<'a> CallerRights<'a> {
+    fn new(call: &'a Call) -> Self {
+        let rights = |permissions| Rights { call, permissions, decided: Default::default() };
+        Self {
+            cluster: rights([&permissions::EVENTS, &permissions::EVENTS_OF_CONFIGS]),
+            topics: rights([&permissions::TOPIC_EVENTS, &permissions::TOPIC_CONFIG_EVENTS]),
+            groups: rights([&permissions::GROUP_EVENTS, &permissions::GROUP_CONFIG_EVENTS]),
+        }
+    }
+}
+
 /// Checks the caller's permissions on one type of resource, and remembers the results.
 struct Rights<'a> {
     call: &'a Call,
@@ -61,26 +79,51 @@ impl Rights<'_> {
 pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     let history = &call.context.history;
     let mut answer = Answer { is_current: history.refresh(REFRESH_MAX).await, ..Answer::default() };
-    // The caller's rights on the cluster, on topics and on groups, in this order.
-    let mut rights = [
-        [&permissions::EVENTS, &permissions::EVENTS_OF_CONFIGS],
-        [&permissions::TOPIC_EVENTS, &permissions::TOPIC_CONFIG_EVENTS],
-        [&permissions::GROUP_EVENTS, &permissions::GROUP_CONFIG_EVENTS],
-    ]
-    .map(|permissions| Rights { call, permissions, decided: Default::default() });
+    let mut rights = CallerRights::new(call);
+    add_events(call, question, &mut rights, &mut answer).await;
 
-    let mut lacks_groups = false;
+    // Events about nodes need only `Describe` on the cluster.
+    let may_describe_cluster = rights.cluster.allow(CLUSTER_NAME, &Kind::Node).await;
+    if !may_describe_cluster {
+        let text = "This user lacks Describe on the cluster, and sees only the events of its own topics and groups.";
+        answer.gaps.push(text.to_owned());
+    }
+    if !answer.is_current {
+        let text = "No active controller with a history has answered, so the latest events may be missing.";
+        answer.gaps.push(text.to_owned());
+    }
+
+    // Tell in which periods the history lacks the events of a broker or controller.
+    let mut nodes = BTreeSet::new();
+    if may_describe_cluster && answer.is_current {
+        nodes.extend(call.context.image().cluster.brokers.keys());
+        nodes.extend(call.context.quorum.voters().iter().map(|voter| voter.key.id));
+    }
+    answer.gaps.extend(history.gaps(question.since, nodes));
+    answer
+}
+
+/// Adds to `answer` the latest events that match `question` and that the caller may see, oldest
+/// first, and the sentences that explain which events or names are left out.
+async fn add_events(
+    call: &Call,
+    question: &Question,
+    rights: &mut CallerRights<'_>,
+    answer: &mut Answer,
+) {
+    // Only the JSON of a matching event is kept. The events that reach the answer are decoded again.
+    let mut has_unnamed_groups = false;
     let mut matching = Vec::new();
-    for json in history.since(question.since) {
+    for json in call.context.history.since(question.since) {
         let Ok(event) = decode::<Event>(&*json) else { continue };
         // The events of encrypted groups are stored without the group's name.
-        lacks_groups |= event.is_private && event.group == HIDDEN;
+        has_unnamed_groups |= event.is_private && event.group == HIDDEN;
         if is_wanted(&event, question) {
             // The sort key: the time, the process that recorded the event, and its sequence number.
             matching.push(((event.time, event.run, event.number), json));
         }
     }
-    if lacks_groups {
+    if has_unnamed_groups {
         let text = "Groups are encrypted, so their events from before a restart have no names.";
         answer.gaps.push(text.to_owned());
     }
@@ -91,7 +134,7 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
     let mut bytes = 0;
     for ((time, ..), json) in matching.into_iter().rev() {
         let Ok(event) = decode(&*json) else { continue };
-        let Some(event) = redact(event, question, &mut rights).await else { continue };
+        let Some(event) = redact(event, question, rights).await else { continue };
         bytes += json.len();
         if bytes > ANSWER_BYTES_MAX {
             // Round up to the next second, so that the next question includes this event.
@@ -104,24 +147,6 @@ pub(super) async fn answer(call: &Call, question: &Question) -> Answer {
         answer.events.push(event);
     }
     answer.events.reverse();
-
-    // Choose the nodes for which the answer lists the periods that the history lacks: all brokers
-    // and controllers, provided that the caller may describe the cluster.
-    let mut nodes = BTreeSet::new();
-    let [cluster_rights, ..] = &mut rights;
-    if !cluster_rights.allow(CLUSTER_NAME, &Kind::Node).await {
-        let text = "This user lacks Describe on the cluster, and sees only the events of its own topics and groups.";
-        answer.gaps.push(text.to_owned());
-    } else if answer.is_current {
-        nodes.extend(call.context.image().cluster.brokers.keys());
-        nodes.extend(call.context.quorum.voters().iter().map(|voter| voter.key.id));
-    }
-    if !answer.is_current {
-        let text = "No active controller with a history has answered, so the latest events may be missing.";
-        answer.gaps.push(text.to_owned());
-    }
-    answer.gaps.extend(history.gaps(question.since, nodes));
-    answer
 }
 
 /// Whether `event` passes the filters of `question`.
@@ -144,13 +169,13 @@ fn is_wanted(event: &Event, question: &Question) -> bool {
 }
 
 /// Removes from `event` the topics that the caller may not see or has not asked for. Returns `None`
-/// if the whole event is hidden. `rights` are for the cluster, topics and groups, in this order.
+/// if the whole event is hidden.
 async fn redact(
     mut event: Event,
     question: &Question,
-    rights: &mut [Rights<'_>; 3],
+    rights: &mut CallerRights<'_>,
 ) -> Option<Event> {
-    let [cluster, topics, groups] = rights;
+    let CallerRights { cluster, topics, groups } = rights;
     let has_group = !event.group.is_empty();
     if has_group && !groups.allow(&event.group, &event.kind).await {
         return None;
@@ -168,13 +193,11 @@ async fn redact(
     }
 
     // A decision of the cluster itself, such as an election, is shown even if all its topics are
-    // hidden. A changed setting (`change`) does not count as such a decision. If the caller asks
-    // about one topic, the event must be too large to name all its topics (`lacks_topics`), so that
-    // it may concern that topic too.
+    // hidden. A changed setting does not count as such a decision.
     let is_cluster_decision =
         sees_cluster && event.class() == Class::Decisions && event.change.is_none();
-    let is_shown_without_topics =
-        is_cluster_decision && (question.topic.is_none() || event.lacks_topics());
+    // A large event names only some of its topics. The topic in the question may be among the rest.
+    let may_concern_question = question.topic.is_none() || event.lacks_topics();
 
     // Put back only the topics that are shown. `more` counts the partitions that are not named.
     for (name, partitions) in std::mem::take(&mut event.topics) {
@@ -188,7 +211,9 @@ async fn redact(
     }
 
     if event.topics.is_empty() {
-        return (is_shown_without_topics && event.more > 0).then_some(event);
+        let has_unnamed_partitions = event.more > 0;
+        return (is_cluster_decision && may_concern_question && has_unnamed_partitions)
+            .then_some(event);
     }
     // The number of unnamed partitions covers other topics too. So it is left out for a caller who
     // asks about one topic, or may not see the cluster.

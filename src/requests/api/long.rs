@@ -49,7 +49,7 @@ pub(super) enum Work {
 /// Classifies a request with this `body`. Returns `None` if it stays on its connection's thread.
 /// If it may occupy a thread for long, returns whether it only reads, and so may run twice, or may
 /// change something.
-pub(super) fn work(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
+pub(super) fn classify(api: ApiKey, version: i16, body: &Reader) -> Option<Work> {
     use ApiKey::*;
     let is_large = body.remaining() > LARGE_REQUEST_BYTES;
     match api {
@@ -206,7 +206,7 @@ impl LongRequests {
         body: Reader,
     ) -> Pending {
         let (reply, answer) = oneshot::channel();
-        let need = (work == Work::Change).then_some(Need { bytes: 0, is_urgent: true });
+        let need = (work == Work::Change).then_some(Need { bytes: 0, may_exceed_limit: true });
         self.queue(LongRequest { client, row, call, body, reply }, need);
         Box::pin(async move { answer.await.unwrap_or(Answer::Close) })
     }
@@ -296,7 +296,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let ask = |client, name: &'static str| {
             let order = order.clone();
-            let need = (name != "small").then_some(Need { bytes: 1 << 20, is_urgent: false });
+            let need =
+                (name != "small").then_some(Need { bytes: 1 << 20, may_exceed_limit: false });
             all.push(client, Job { need, begin: Box::new(move |_| order.lock().push(name)) });
         };
         let serve = || {

@@ -25,6 +25,11 @@ impl Moment {
     pub(crate) fn now(&mut self) -> Instant {
         *self.0.get_or_insert_with(Instant::now)
     }
+
+    /// Forgets the reading because time may have passed. The next use reads the clock again.
+    pub(crate) const fn forget(&mut self) {
+        self.0 = None;
+    }
 }
 
 impl From<Instant> for Moment {

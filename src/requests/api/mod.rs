@@ -249,24 +249,17 @@ pub fn dispatch(
 ) -> Result<Measured, Refusal> {
     // After a SaslHandshake of version 0, the login's messages come without a Kafka header.
     if session.authentication.expects_message() {
-        return handlers::sasl::bare(context, session, frame, began);
+        return handlers::sasl::handle_bare_message(context, session, frame, began);
     }
 
     let (row, version) = find_row(context, session, &frame)?;
     // The connection's login must allow this API, and the node must be able to serve it.
     admit(context, session, row.key, began)?;
-    let api_key = row.key.code();
-    let supported = row.key.versions().contains(&version);
-    // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
-    // 1, but begins in the same way, and the rest is not read.
-    if !supported && row.key != ApiKey::ApiVersions {
-        return Err(Refusal::Unsupported { api_key, version });
-    }
+    let header_version = request_header_version(row.key, version)?;
 
     // Limit the memory that the request's arrays may take when they are decoded.
     let arrays_bytes_max = arrays_bytes_max(context, &frame);
     let mut reader = Reader::within(frame, arrays_bytes_max);
-    let header_version = if supported { row.key.request_header_version(version) } else { 1 };
     let (correlation_id, client_id) =
         RequestHeader::open(&mut reader, header_version, |client_id: &[u8]| {
             session.intern_client_id(client_id)
@@ -275,12 +268,11 @@ pub fn dispatch(
     // A point at which tests of debug builds can inject a fault.
     vltava_runtime::faults::pass("request", client_id.as_deref().unwrap_or_default());
 
-    // The meter measures the request's time on this thread. It runs from its creation until
-    // `leave`. That reads the clock for each poll, so it is done only if there is a quota on
-    // request time.
+    // The meter measures the request's time on this thread, from now until it is stopped. Reading
+    // the clock is costly, so there is a meter only if there is a quota on request time.
     let mut meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
     #[cfg(feature = "otel")]
-    let asked = vltava_observers::traces::begin(|| vltava_observers::traces::Asked {
+    let trace = vltava_observers::traces::begin(|| vltava_observers::traces::Asked {
         api: row.key.name(),
         version,
         client_id: client_id.clone(),
@@ -289,7 +281,7 @@ pub fn dispatch(
     });
 
     // With a policy server, a permission check sets this flag if it gets no answer.
-    let is_undecided = if context.policy.is_some() { Some(Arc::default()) } else { None };
+    let undecided_flag = if context.policy.is_some() { Some(Arc::default()) } else { None };
     let call = Call {
         api: row.key,
         context: context.clone(),
@@ -298,7 +290,7 @@ pub fn dispatch(
         correlation_id,
         client_id,
         meter: meter.clone(),
-        is_undecided: is_undecided.clone(),
+        is_undecided: undecided_flag.clone(),
     };
     // This sets `session.usage`, the client's counters, at the first request after the login.
     context.clients.register_connection(session, row.key);
@@ -307,7 +299,8 @@ pub fn dispatch(
     // cluster. A long request, whose work grows with the cluster, runs on another thread. All
     // others go to their handler here, through the faults that a test may have injected.
     let redirection = redirect(&call, &reader)?;
-    let long_work = if context.long.is_on() { long::work(row.key, version, &reader) } else { None };
+    let long_work =
+        if context.long.is_on() { long::classify(row.key, version, &reader) } else { None };
     let answer = if let Some(answer) = redirection {
         answer
     } else if let Some(client) = session.usage.get()
@@ -322,18 +315,38 @@ pub fn dispatch(
         injected::serve(row, call, reader)?
     };
 
-    // On a broker listener, the fetch handler records whether the sender is a follower.
-    let by_follower =
-        session.is_on_controller_listener() || session.by_follower.load(Ordering::Relaxed);
-    let slot = ApiSlot::new(api_key, row.key.name(), by_follower);
-    context.metrics.requests.request(slot, version);
+    let metrics_slot = metrics_slot(session, row.key);
+    context.metrics.requests.request(metrics_slot, version);
     if let Some(meter) = &meter {
         meter.leave();
     }
-    let measured = Measured::new(answer, slot, began, meter).close_if_undecided(is_undecided);
+    let measured =
+        Measured::new(answer, metrics_slot, began, meter).close_if_undecided(undecided_flag);
     #[cfg(feature = "otel")]
-    let measured = measured.traced(asked);
+    let measured = measured.traced(trace);
     Ok(measured)
+}
+
+/// Returns the version of the header of a request, or refuses an unsupported `version` of the API.
+fn request_header_version(key: ApiKey, version: i16) -> Result<i16, Refusal> {
+    if key.versions().contains(&version) {
+        return Ok(key.request_header_version(version));
+    }
+    // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
+    // 1, but begins in the same way, and the rest is not read.
+    if key == ApiKey::ApiVersions {
+        return Ok(1);
+    }
+    Err(Refusal::Unsupported { api_key: key.code(), version })
+}
+
+/// Returns the place in the metrics where a request counts whose handler has started.
+fn metrics_slot(session: &Session, key: ApiKey) -> ApiSlot {
+    // The fetches of followers and of consumers count separately. On a controller listener only
+    // nodes fetch. On a broker listener, the fetch handler has recorded who the sender is.
+    let by_follower =
+        session.is_on_controller_listener() || session.by_follower.load(Ordering::Relaxed);
+    ApiSlot::new(key.code(), key.name(), by_follower)
 }
 
 /// Returns the answer for a client that should ask another cluster or another broker, or `None` if

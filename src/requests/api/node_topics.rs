@@ -23,7 +23,7 @@ pub async fn request(
         timeout_ms: CREATE_TIMEOUT_MS,
         ..Default::default()
     };
-    let refused = topic_rules::refuse_topics(context, &mut request).await;
+    let refused = topic_rules::take_out_refused_topics(context, &mut request).await;
     if !refused.is_empty() {
         return Ok(CreateTopicsResponse { topics: refused, ..Default::default() });
     }

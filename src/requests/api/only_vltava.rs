@@ -47,16 +47,20 @@ pub(super) async fn refuse_diskless(
         .collect()
 }
 
+/// Whether a Vltava broker has forwarded the request, and so has already checked the brokers.
+fn was_checked_by_vltava_broker(call: &Call) -> bool {
+    // The session of a forwarded request has the software of the forwarding broker. That is
+    // accepted unless it has named itself as something other than Vltava.
+    call.session.is_forwarded()
+        && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name))
+}
+
 /// Returns the error and the reason for the first broker that is not known to serve diskless
 /// topics. A broker that is down counts too, because it may come back as Kafka.
 async fn find_obstacle(call: &Call) -> Option<(ErrorCode, String)> {
     if call.session.kind == ListenerKind::Controller {
-        // A controller cannot reach the brokers. A Vltava broker that forwards the request has already checked them.
-        // Only the session of an enveloped request has `misdirected`.
-        let is_forwarded = call.session.misdirected.is_some();
-        let was_checked = is_forwarded
-            && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name));
-        if was_checked {
+        // A controller cannot reach the brokers.
+        if was_checked_by_vltava_broker(call) {
             return None;
         }
         let why = "only a Vltava broker can check that: send the request to one";

@@ -44,27 +44,32 @@ impl HealthCheckResults {
     ///
     /// `check` also returns the pause until its next run. A request for fresh findings ends the
     /// pause early, unless the findings are younger than `stale_after`.
+    ///
+    /// These requests are numbered. Each waits until all checks have published findings with its
+    /// number or a higher one: see [`Self::refresh`].
     pub async fn run_repeatedly(
         &self,
         name: &'static str,
         stale_after: Duration,
         mut check: impl AsyncFnMut() -> (Vec<Problem>, Duration),
     ) {
-        let mut refreshes = self.refreshes.subscribe();
+        let mut latest_request = self.refreshes.subscribe();
         loop {
-            let mut answered = *refreshes.borrow_and_update();
+            let mut last_request_served = *latest_request.borrow_and_update();
             let (problems, pause) = check().await;
             let checked_at = Instant::now();
 
-            // Answer further requests with the same findings, until the next run is due.
             loop {
-                self.set_findings(name, answered, problems.clone());
-                let pause_is_over =
-                    timeout_at(checked_at + pause, refreshes.changed()).await.is_err();
-                if pause_is_over || checked_at.elapsed() >= stale_after {
+                self.set_findings(name, last_request_served, problems.clone());
+                if timeout_at(checked_at + pause, latest_request.changed()).await.is_err() {
+                    // The pause is over.
                     break;
                 }
-                answered = *refreshes.borrow_and_update();
+                // A request has come. Recent findings are published again, with its number.
+                if checked_at.elapsed() >= stale_after {
+                    break;
+                }
+                last_request_served = *latest_request.borrow_and_update();
             }
         }
     }

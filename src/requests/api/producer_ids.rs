@@ -60,7 +60,7 @@ impl ProducerIds {
             if let Some(id) = block.next() {
                 return Ok(id);
             }
-            *block = allocate(context).await?;
+            *block = request_block(context).await?;
             // Skip the ids that were in use before this process started, which may empty the block.
             // Each recovery of the controllers has a range of ids of its own, so a block from
             // another recovery's range is new even if it is lower.
@@ -75,7 +75,8 @@ impl ProducerIds {
     }
 }
 
-async fn allocate(context: &Context) -> Result<Range<i64>, ErrorCode> {
+/// Asks the controller for a new block of producer ids.
+async fn request_block(context: &Context) -> Result<Range<i64>, ErrorCode> {
     let broker_epoch =
         context.image().cluster.broker(context.node_id).map_or(-1, |broker| broker.epoch);
     let request = AllocateProducerIdsRequest {

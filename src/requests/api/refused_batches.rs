@@ -68,9 +68,9 @@ impl Sequence {
 pub(super) type Place<'a> = (&'a str, TopicId, PartitionId);
 
 /// A hash of the topic as the request names it, because this node may not know the topic yet, and the partition.
-type Hashed = (u64, PartitionId);
+type HashedPartition = (u64, PartitionId);
 
-fn hash(call: &Call, (name, id, partition): Place<'_>) -> Hashed {
+fn hash(call: &Call, (name, id, partition): Place<'_>) -> HashedPartition {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     // From version 13 on, Produce names topics by id.
     if call.version >= 13 {
@@ -148,7 +148,7 @@ impl Earliest {
 }
 
 /// A partition, a producer's id and its epoch.
-type Key = (Hashed, i64, i16);
+type Key = (HashedPartition, i64, i16);
 
 /// The entries in two generations. When the young one is full or old enough, the old one is
 /// dropped.
@@ -185,19 +185,39 @@ impl RefusedBatches {
         self.count(partition, batch.producer_id).load(Ordering::Acquire) > 0
     }
 
-    /// Replaces the entry for the batch's producer in the partition `place` by the result of
-    /// `change`, and returns the new entry. An entry names the producer's earliest refused batch
-    /// that may come again; `None` means no entry.
+    /// Replaces the entry for the batch's producer in `partition` by the result of `change`, and
+    /// returns the new entry. An entry names the producer's earliest refused batch that may come
+    /// again; `None` means no entry.
     fn update(
         &self,
-        place: Hashed,
+        partition: HashedPartition,
         batch: Sequence,
         now: Millis,
         change: impl FnOnce(Option<Earliest>) -> Option<Earliest>,
     ) -> Option<Earliest> {
-        // Entries expire by generations: when the young one is full or old enough, it replaces the
-        // old one, whose entries are dropped. An entry that is used moves to the young one.
         let mut generations = self.generations.lock();
+        self.expire_old_entries(&mut generations, now);
+
+        // An entry that is used moves to the young generation.
+        let key = (partition, batch.producer_id, batch.epoch);
+        let before = generations.young.remove(&key).or_else(|| generations.old.remove(&key));
+        let after = change(before);
+
+        // Beside the entries there are counters of them, which need no lock. A batch whose counter
+        // is 0 skips the lock. So the counter is raised first, and is never too low.
+        let (_, index) = partition;
+        let counter = self.count(index, batch.producer_id);
+        counter.fetch_add(u32::from(after.is_some()), Ordering::AcqRel);
+        counter.fetch_sub(u32::from(before.is_some()), Ordering::AcqRel);
+        if let Some(earliest) = after {
+            generations.young.insert(key, earliest);
+        }
+        after
+    }
+
+    /// When the young generation is full or old enough, it replaces the old one, whose entries are
+    /// dropped and taken off their counters.
+    fn expire_old_entries(&self, generations: &mut Generations, now: Millis) {
         if generations.young.len() >= GENERATION_MAX || now - generations.since >= GENERATION_MS {
             for ((_, partition), producer_id, _) in generations.old.keys() {
                 self.count(*partition, *producer_id).fetch_sub(1, Ordering::AcqRel);
@@ -205,23 +225,10 @@ impl RefusedBatches {
             generations.old = std::mem::take(&mut generations.young);
             generations.since = now;
         }
-
-        let key = (place, batch.producer_id, batch.epoch);
-        let before = generations.young.remove(&key).or_else(|| generations.old.remove(&key));
-        let after = change(before);
-
-        // Batches skip the lock if the count of entries for their producer and partition is 0. So
-        // the count is raised first, and is never too low.
-        let (_, partition) = place;
-        let count = self.count(partition, batch.producer_id);
-        count.fetch_add(after.is_some().into(), Ordering::AcqRel);
-        count.fetch_sub(before.is_some().into(), Ordering::AcqRel);
-        generations.young.extend(after.map(|earliest| (key, earliest)));
-        after
     }
 
     /// Records that `batch` was refused with `code`.
-    fn note(&self, place: Hashed, batch: Sequence, code: ErrorCode, now: Millis) {
+    fn note(&self, place: HashedPartition, batch: Sequence, code: ErrorCode, now: Millis) {
         let is_unknown = code == ErrorCode::UnknownProducerId;
         self.update(place, batch, now, |entry| match entry {
             // An earlier batch is still expected.
@@ -240,7 +247,7 @@ impl RefusedBatches {
     }
 
     /// Whether the batch was refused as an unknown producer's, and no earlier one has been seen.
-    fn is_earliest(&self, place: Hashed, batch: Sequence, now: Millis) -> bool {
+    fn is_earliest(&self, place: HashedPartition, batch: Sequence, now: Millis) -> bool {
         // An earlier batch is recorded on arrival: the next may be here before the partition has refused this one.
         let arrived = Earliest { sequence: batch.first, seen_at: now, is_unknown: false };
         let entry = self.update(place, batch, now, |entry| {

@@ -31,7 +31,7 @@ const FREE_BYTES: usize = 64 << 10;
 pub(super) struct Need {
     pub(super) bytes: usize,
     /// Whether it may use the reserve above the limit.
-    pub(super) is_urgent: bool,
+    pub(super) may_exceed_limit: bool,
 }
 
 /// The bytes that unsent responses hold, and their limit.
@@ -42,7 +42,7 @@ pub(super) struct ResponseMemory {
     /// Tells that a waiting request may be able to run.
     pub(super) changed: Notify,
     /// The charges for shared bytes, by their address and length.
-    shared: Mutex<HashMap<(usize, usize), Weak<Charge>>>,
+    shared_charges: Mutex<HashMap<(usize, usize), Weak<Charge>>>,
 }
 
 /// Bytes that count towards the limit until this value is dropped.
@@ -63,13 +63,26 @@ struct Unsent {
     piece: DropAside<Bytes>,
 }
 
+/// Takes the last piece out of `outgoing`, unless that is a part of a file.
+fn take_last_piece(outgoing: &mut Outgoing) -> Option<Bytes> {
+    match outgoing.tail.pop() {
+        None => Some(std::mem::take(&mut outgoing.head).freeze()),
+        Some(Part::Bytes(piece)) => Some(piece.freeze()),
+        Some(Part::Shared(piece)) => Some(piece),
+        Some(file) => {
+            outgoing.tail.push(file);
+            None
+        }
+    }
+}
+
 impl ResponseMemory {
     /// Whether a response of `client` may be let in. Its size does not matter: the last response
     /// may exceed the limit, so that no response is too large for ever.
     pub(super) fn has_room(&self, client: &Usage, need: Need) -> bool {
         let max = self.max.load(Relaxed);
         let limit = match client.unsent.load(Relaxed) {
-            0 if need.is_urgent => max + max / 2,
+            0 if need.may_exceed_limit => max + max / 2,
             0 => max,
             _ => max / 2,
         };
@@ -88,7 +101,8 @@ impl ResponseMemory {
     /// been sent. Until then the response also holds a clone of `connection`, whose reference count
     /// tells that the connection has an unsent response.
     ///
-    /// `reserved` is room that the request has already waited for.
+    /// `reserved` is room that the request has already waited for. It lets the response in, and is
+    /// released once the response's real size is charged.
     ///
     /// # Errors
     /// There is no room, and none was reserved. The error is the room to wait for.
@@ -111,46 +125,39 @@ impl ResponseMemory {
             _ => None,
         };
         let own_bytes = bytes - shared_key.map_or(0, |(_, len)| len);
-        let mut shared_charges = self.shared.lock();
-        let mut shared =
+        let mut shared_charges = self.shared_charges.lock();
+        let mut shared_charge =
             shared_key.and_then(|shared_key| shared_charges.get(&shared_key)?.upgrade());
 
-        let is_paid = reserved.is_some() || (shared.is_some() && own_bytes <= FREE_BYTES);
+        let is_paid = reserved.is_some() || (shared_charge.is_some() && own_bytes <= FREE_BYTES);
         // A response that others can share may go beyond the limit: see the table in the header.
-        let need = Need { bytes, is_urgent: shared_key.is_some() };
+        let need = Need { bytes, may_exceed_limit: shared_key.is_some() };
         if !is_paid && !self.has_room(client, need) {
             return Err(need);
         }
 
         // The first response with this shared piece pays for it. Expired entries are dropped too.
         if let Some(key @ (_, len)) = shared_key
-            && shared.is_none()
+            && shared_charge.is_none()
         {
             shared_charges.retain(|_, charge| charge.strong_count() > 0);
-            let charge = Arc::new(self.charge(None, len));
+            let no_client = None;
+            let charge = Arc::new(self.charge(no_client, len));
             shared_charges.insert(key, Arc::downgrade(&charge));
-            shared = Some(charge);
+            shared_charge = Some(charge);
         }
 
         // Tie the charges to the last piece, which the connection drops when it has sent it.
-        // Dropping a charge gives its bytes back.
-        let piece = match outgoing.tail.pop() {
-            None => std::mem::take(&mut outgoing.head).freeze(),
-            Some(Part::Bytes(piece)) => piece.freeze(),
-            Some(Part::Shared(piece)) => piece,
-            Some(file) => {
-                // A part of a file cannot carry the charges, so the response goes uncounted.
-                outgoing.tail.push(file);
-                return Ok(());
-            }
-        };
-        outgoing.tail.push(Part::Shared(Bytes::from_owner(Unsent {
-            _shared: shared,
-            _own: self.charge(Some(client), own_bytes),
-            _connection: connection.clone(),
-            // The piece is freed on another thread.
-            piece: DropAside::new(piece),
-        })));
+        // Dropping a charge gives its bytes back. A part of a file cannot carry the charges, so such
+        // a response goes uncounted.
+        if let Some(piece) = take_last_piece(outgoing) {
+            outgoing.tail.push(Part::Shared(Bytes::from_owner(Unsent {
+                _shared: shared_charge,
+                _own: self.charge(Some(client), own_bytes),
+                _connection: connection.clone(),
+                piece: DropAside::new(piece),
+            })));
+        }
         Ok(())
     }
 }

@@ -17,10 +17,10 @@ use vltava_protocol::wire::codec::{EncodeError, Writer};
 use vltava_protocol::wire::message::{Message, Request};
 
 /// Pieces smaller than this are read into the frame: a copy is cheaper than a system call.
-pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;
+pub(super) const SLICE_COPY_BYTES_MAX: usize = 16 * 1024;
 /// The limit for copied bytes in one response. Otherwise a client could fetch ten thousand partitions, read nothing,
 /// and keep all the copies in memory.
-pub(super) const COPIED_BYTES_MAX: usize = 1 << 20;
+pub(super) const RESPONSE_COPY_BYTES_MAX: usize = 1 << 20;
 
 /// Room for the fields of a response, or of one of its partitions.
 const FIELDS_BYTES: usize = 64;
@@ -46,9 +46,9 @@ impl Rope {
     ) -> Result<Self, EncodeError> {
         let version = head.version;
         let flexible = R::Response::is_flexible(head.version);
-        let copied = sizes.into_iter().take_while(|size| *size <= COPY_BYTES_MAX);
+        let copied = sizes.into_iter().take_while(|size| *size <= SLICE_COPY_BYTES_MAX);
         let room = copied.fold(FIELDS_BYTES, |room, size| room + size + FIELDS_BYTES);
-        let mut writer = begin_frame_with_room::<R>(head, room.min(COPIED_BYTES_MAX))?;
+        let mut writer = begin_frame_with_room::<R>(head, room.min(RESPONSE_COPY_BYTES_MAX))?;
         writer.set_flexible(flexible);
         Ok(Self { pieces: Vec::new(), writer, flexible, version, copied_bytes: 0 })
     }
@@ -131,7 +131,7 @@ impl Rope {
 
 /// Whether a slice of `len` bytes is copied into the frame. If so, adds it to `copied_bytes`.
 fn reserve_copy(len: usize, copied_bytes: &mut usize) -> bool {
-    let fits = len <= COPY_BYTES_MAX && *copied_bytes + len <= COPIED_BYTES_MAX;
+    let fits = len <= SLICE_COPY_BYTES_MAX && *copied_bytes + len <= RESPONSE_COPY_BYTES_MAX;
     if fits {
         *copied_bytes += len;
     }

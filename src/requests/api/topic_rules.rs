@@ -59,7 +59,7 @@ fn take_refused<T, R>(
 
 /// Removes from `request` the topics that would break one of the operator's rules for topics, and
 /// returns their results. Does nothing if the controller checks the rules itself.
-pub(super) async fn refuse_topics(
+pub(super) async fn take_out_refused_topics(
     context: &Context,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {

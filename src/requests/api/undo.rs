@@ -111,7 +111,7 @@ async fn has_kept(context: &Context, image: &Image) -> bool {
 ///
 /// A new topic restores a deleted one if it has the setting [`UNDO_SOURCE`]. That needs `Alter` on
 /// the cluster, and `Read` on the deleted topic.
-pub(super) async fn refuse_sources(
+pub(super) async fn take_out_denied_restores(
     call: &Call,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {

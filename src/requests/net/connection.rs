@@ -72,10 +72,11 @@ struct InFlight {
     answer: Measured,
     /// Whether the next request must not start until this request is answered.
     barrier: bool,
-    /// Whether the next request waits until this one has handed its batches to partitions ([`Session::is_long`]).
+    /// Whether the next request waits until this one has handed its batches to partitions
+    /// ([`Session::blocks_next_request`]).
     is_starting: bool,
     /// The response, if it was ready before those of earlier requests.
-    early: Option<Box<Answer>>,
+    early_answer: Option<Box<Answer>>,
     /// The size of the request's frame.
     bytes: usize,
     /// The part of `bytes` that counts towards the request memory limit.
@@ -251,7 +252,7 @@ impl Connection {
     /// slice is over.
     ///
     /// `moment` is the last reading of the clock, which is costly and so serves for many steps.
-    /// Where time may have passed it is reset to its default, and its next use reads the clock.
+    /// Where time may have passed it is forgotten, and its next use reads the clock.
     ///
     /// # Errors
     /// The connection has ended.
@@ -282,7 +283,10 @@ impl Connection {
             if !stopping && self.closing.is_none() {
                 progress |= match self.take_frames(&mut slice_end, &mut moment, cx) {
                     Ok(has_begun) => has_begun,
-                    Err(closed) => self.close_when_answered(closed),
+                    Err(reason) => {
+                        self.close_when_answered(reason);
+                        true
+                    }
                 };
             }
             // Give back the request memory that answered requests have held.
@@ -308,18 +312,8 @@ impl Connection {
                 if self.in_flight.is_empty() && self.output.is_empty() {
                     return Err(self.closing.take().unwrap_or(Closed::ShuttingDown));
                 }
-            } else if self.may_read() {
-                progress |= match self.poll_read(&mut moment, cx) {
-                    // Pending requests are still answered: the peer may have closed only its sending side.
-                    Err(Closed::ByPeer) => self.close_when_answered(Closed::ByPeer),
-                    read => read?,
-                };
-            } else if self.input.is_empty()
-                && self.in_flight.front().is_some_and(|request| request.is_quorum_fetch)
-            {
-                // A fetch of the metadata log is waiting. Read all the same, to notice at once if
-                // the fetching node goes away.
-                progress |= self.poll_read(&mut moment, cx)?;
+            } else {
+                progress |= self.read_if_wanted(&mut moment, cx)?;
             }
             if !progress {
                 return Ok(());
@@ -329,9 +323,37 @@ impl Connection {
             // loop would not end. So after much data, begin the time slice and read the clock anew.
             if unsent + self.input.len() >= CLOCKLESS_BYTES_MAX {
                 slice_end.get_or_insert(moment.now() + TIME_SLICE_MAX);
-                moment = Moment::default();
+                moment.forget();
             }
         }
+    }
+
+    /// Reads from the socket if the connection can take another request, or must watch its peer.
+    /// Returns whether there was any progress.
+    fn read_if_wanted(
+        &mut self,
+        moment: &mut Moment,
+        cx: &mut Context<'_>,
+    ) -> Result<bool, Closed> {
+        if self.may_read() {
+            return match self.poll_read(moment, cx) {
+                // Pending requests are still answered: the peer may have closed only its sending side.
+                Err(Closed::ByPeer) => {
+                    self.close_when_answered(Closed::ByPeer);
+                    Ok(true)
+                }
+                read => read,
+            };
+        }
+
+        // While a fetch of the metadata log is waiting, read all the same, to notice at once if the
+        // fetching node goes away.
+        let is_quorum_fetch_waiting =
+            self.in_flight.front().is_some_and(|request| request.is_quorum_fetch);
+        if self.input.is_empty() && is_quorum_fetch_waiting {
+            return self.poll_read(moment, cx);
+        }
+        Ok(false)
     }
 
     /// Sends queued answers. Returns whether the socket has taken any bytes.
@@ -361,9 +383,8 @@ impl Connection {
         if self.share.is_slow { self.input.promised() } else { self.input.len() }
     }
 
-    /// Reads nothing more, and closes when the requests in flight are answered. Always returns
-    /// `true`, because that is progress.
-    fn close_when_answered(&mut self, closed: Closed) -> bool {
+    /// Reads nothing more, and closes when the requests in flight are answered.
+    fn close_when_answered(&mut self, closed: Closed) {
         if matches!(closed, Closed::ByPeer) {
             // The connection's waiting requests must acquire no more records for share groups: nobody would get them.
             share_end::disconnected(&self.context, &self.session);
@@ -372,7 +393,6 @@ impl Connection {
         self.input = Input::default();
         self.frame_began = None;
         self.last_active = Instant::now();
-        true
     }
 
     /// Queues the answers that are ready, in the order of their requests. Returns whether there was
@@ -391,10 +411,10 @@ impl Connection {
             if !progress {
                 // Read the clock anew only for the first answer: answers that are ready together
                 // were probably completed by the same write.
-                *moment = Moment::default();
+                moment.forget();
             }
-            // `poll_starting` has polled a starting request above, and keeps its answer in `early`.
-            let polled = match front.early.take() {
+            // `poll_starting` has polled a starting request above, and may have got its answer.
+            let polled = match front.early_answer.take() {
                 Some(answer) => Poll::Ready(*answer),
                 None if front.is_starting => Poll::Pending,
                 None => front.answer.poll(cx, &self.context.metrics, moment),
@@ -407,20 +427,22 @@ impl Connection {
                 self.in_flight_bytes -= answered.bytes;
                 self.charged_bytes -= answered.charged;
             }
-            if let Err(closed) = self.queue_answer(answer, slot, moment) {
+            if let Err(reason) = self.queue_answer(answer, slot, moment) {
                 // Drops the later requests: with one response missing, the client could not match theirs.
                 self.in_flight.clear();
                 self.in_flight_bytes = 0;
                 self.charged_bytes = 0;
-                return self.close_when_answered(closed);
+                self.close_when_answered(reason);
+                return true;
             }
             progress = true;
         }
 
         if progress {
-            // The next request's time in the queue counts from now. A closing connection reads
-            // nothing more, so its answers count as activity.
+            // The next request's time in the queue counts from now.
             self.ready_since = moment.now();
+            // Activity is normally noted when bytes arrive. A closing connection reads nothing, and
+            // would look idle while it is still being answered.
             if self.closing.is_some() {
                 self.last_active = self.ready_since;
             }
@@ -435,13 +457,14 @@ impl Connection {
             return false;
         };
 
-        *moment = Moment::default();
+        moment.forget();
         if let Poll::Ready(answer) = last.answer.poll(cx, &self.context.metrics, moment) {
             // No later batch may be written if this request has ended without writing its own.
             last.barrier |= matches!(answer, Answer::Close);
-            last.early = Some(Box::new(answer));
+            last.early_answer = Some(Box::new(answer));
         }
-        last.is_starting = last.early.is_none() && self.session.is_long.load(Ordering::Relaxed);
+        last.is_starting =
+            last.early_answer.is_none() && self.session.blocks_next_request.load(Ordering::Relaxed);
         !last.is_starting
     }
 
@@ -521,7 +544,7 @@ impl Connection {
 
             // Reading the clock is costly, so several small requests share one reading.
             if is_large || started % CLOCKLESS_REQUESTS_MAX == 0 {
-                *moment = Moment::default();
+                moment.forget();
             }
             if moment.now() >= slice_end {
                 break;
@@ -545,7 +568,8 @@ impl Connection {
     }
 
     /// Starts the request in `frame`, and queues its answer if that is ready at once. Otherwise the
-    /// request joins those in flight. `moment` is updated if the request runs here for a while.
+    /// request joins those in flight. `moment` is the last reading of the clock, and is updated if
+    /// the request runs here for a while.
     fn start(
         &mut self,
         mut frame: bytes::Bytes,
@@ -556,9 +580,9 @@ impl Connection {
         let key: [u8; 2] = frame.first_chunk().copied().unwrap_or_default();
         let bytes = frame.len();
 
-        // `share` is this connection's part of the memory for requests. Some requests free their
-        // frame long before they are answered, so their part is tied to the frame itself. The bytes
-        // after the frame move to a buffer of their own, or they would keep the frame's alive.
+        // The connection's share of the request memory normally pays for a frame until the request
+        // is answered. Some requests free their frame long before, so the frame gets a share of its
+        // own. The bytes after the frame move to another buffer, or they would keep the frame alive.
         let mut frame_share = None;
         if self.share.is_held()
             && (api::is_large_produce(&frame) || api::is_long_poll(&self.session, &frame))
@@ -574,10 +598,9 @@ impl Connection {
         if let Some(successor) = self.session.successor.get().cloned() {
             self.session = successor;
         }
-        // The Produce handler sets these two for its request, and they are read below: whether it
-        // has deferred batches, and how many of its bytes wait for a diskless upload.
-        self.session.is_long.store(false, Ordering::Relaxed);
-        self.session.collected.store(0, Ordering::Relaxed);
+        // The Produce handler sets these two for its request, and they are read below.
+        self.session.blocks_next_request.store(false, Ordering::Relaxed);
+        self.session.diskless_bytes.store(0, Ordering::Relaxed);
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
             .map_err(Closed::Refused)?;
         answer.set_ready_since(self.ready_since);
@@ -589,7 +612,7 @@ impl Connection {
         // Answers go out in order, so this one can be queued at once only if no other is waiting.
         if self.in_flight.is_empty() {
             let slot = answer.slot();
-            *moment = Moment::default();
+            moment.forget();
             if let Poll::Ready(answer) = answer.poll(cx, &self.context.metrics, moment) {
                 self.ready_since = moment.now();
                 return self.queue_answer(answer, slot, moment);
@@ -599,20 +622,24 @@ impl Connection {
         // The request has to wait. Unless it is pipelined, it is a barrier for the next one. That
         // is checked only here, because the request may have begun or ended a follower's stream.
         let barrier = !api::is_pipelined(&self.session, &key);
-        let is_starting = self.session.is_long.load(Ordering::Relaxed);
-        // Batches that were collected for a diskless topic are not charged to the connection.
-        let mut charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
-        if let Some(share) = frame_share {
+        let is_starting = self.session.blocks_next_request.load(Ordering::Relaxed);
+        // Batches for a diskless topic count towards the diskless buffer instead.
+        let held_bytes = bytes.saturating_sub(self.session.diskless_bytes.load(Ordering::Relaxed));
+        let charged = match frame_share {
             // The frame carries the charge, and the connection none.
-            share.lock().keep(std::mem::take(&mut charged));
-        }
+            Some(share) => {
+                share.lock().keep(held_bytes);
+                0
+            }
+            None => held_bytes,
+        };
         let is_quorum_fetch = self.session.is_on_controller_listener()
             && i16::from_be_bytes(key) == ApiKey::Fetch.code();
         self.in_flight.push_back(InFlight {
             answer,
             barrier,
             is_starting,
-            early: None,
+            early_answer: None,
             bytes,
             charged,
             is_quorum_fetch,
@@ -633,21 +660,8 @@ impl Connection {
             }
         }
 
-        // Ask for the memory that the read may need. `share` is this connection's part of the
-        // memory for requests.
         let room = self.input.room_wanted();
-        // A connection whose request arrives slowly may use less of that memory.
-        self.share.is_slow |=
-            self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
-        let wanted = self.input_bytes().max(self.input.len() + room);
-        if !self.share.may_hold(self.charged_bytes + wanted, cx) {
-            // There is no memory, and the task is woken when some is released. The client is
-            // waiting for the node, so it does not count as idle, nor as slow unless it holds
-            // memory.
-            self.last_active = Instant::now();
-            if !self.share.is_held() {
-                self.frame_began = None;
-            }
+        if !self.reserve_memory(room, moment, cx) {
             return Ok(false);
         }
 
@@ -662,13 +676,35 @@ impl Connection {
             }
             Poll::Ready(0) => Err(Closed::ByPeer),
             Poll::Ready(_) => {
-                *moment = Moment::default();
+                moment.forget();
                 self.last_active = moment.now();
                 self.ready_since = self.last_active;
                 self.frame_began.get_or_insert(self.last_active);
                 Ok(true)
             }
         }
+    }
+
+    /// Asks the node's memory for requests for what a read of `room` bytes may need. Returns `false`
+    /// if there is none. The task is then woken when some is released.
+    fn reserve_memory(&mut self, room: usize, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
+        // A connection whose request arrives slowly may use less of that memory.
+        self.share.is_slow |=
+            self.frame_began.is_some_and(|began| moment.now() >= began + SLOW_AFTER);
+        // A slow connection is charged for its whole frame, which may be more than this read brings.
+        let input_after_read = self.input.len() + room;
+        let wanted = self.input_bytes().max(input_after_read);
+        if self.share.may_hold(self.charged_bytes + wanted, cx) {
+            return true;
+        }
+
+        // The client is waiting for the node, so it is not idle.
+        self.last_active = Instant::now();
+        // The time for sending its frame runs on only if it already holds memory.
+        if !self.share.is_held() {
+            self.frame_began = None;
+        }
+        false
     }
 
     /// The deadline for a client that does not send the rest of a request, or does not read its
@@ -695,8 +731,8 @@ impl Connection {
         unfinished.stalls_at()
     }
 
-    /// Ends a connection that was idle or slow for too long. Also wakes it when its mute ends: the
-    /// time in which nothing is read from a client that is over a quota.
+    /// Ends a connection that was idle or slow for too long. Also wakes a muted connection when the
+    /// mute ends. A client is muted while it is over a quota.
     ///
     /// The timer is moved to a later time only when it fires, so that it costs a busy connection
     /// nothing.
@@ -721,32 +757,45 @@ impl Connection {
                 return Poll::Pending;
             }
             if stalls_at.is_some_and(|stalls_at| now >= stalls_at) {
-                // With nothing to send, the client has stalled in a request; otherwise in reading.
+                // With nothing to send, the client has stalled in a request. Otherwise it does not
+                // read its answers, which counts as idle.
                 let why = if self.output.is_empty() { Closed::SlowFrame } else { Closed::Idle };
+                // A connection that was closing already keeps its first reason.
                 return Poll::Ready(self.closing.take().unwrap_or(why));
             }
 
-            // A client that waits for the node, or is muted, is not idle. A client that does not
-            // read its answers is idle, whatever it sends.
-            let waits_for_node = !self.in_flight.is_empty() && self.output.is_empty();
-            if waits_for_node || mute_end.is_some() {
-                self.last_active = now;
-            }
-
-            // A frame counts as slow only while the node is ready to read it.
-            let frame_began = if self.may_read() { self.frame_began } else { None };
-            if frame_began.is_some_and(|began| now >= began + self.settings.idle_max) {
-                return Poll::Ready(Closed::SlowFrame);
-            }
-            if now >= self.last_active + self.settings.idle_max {
-                return Poll::Ready(Closed::Idle);
-            }
-
-            let idle_since =
-                frame_began.map_or(self.last_active, |began| began.min(self.last_active));
-            let idle_end = idle_since + self.settings.idle_max;
+            let idle_end = match self.check_idle_time(now, mute_end.is_some()) {
+                Ok(idle_end) => idle_end,
+                Err(reason) => return Poll::Ready(reason),
+            };
             timer.as_mut().reset(earliest.map_or(idle_end, |earliest| idle_end.min(earliest)));
         }
         Poll::Pending
+    }
+
+    /// Applies `connections.max.idle.ms`, which limits both the time without activity and the time
+    /// for sending one frame. Returns when the first of the two runs out.
+    ///
+    /// # Errors
+    /// One of them has run out, and the connection must end.
+    fn check_idle_time(&mut self, now: Instant, is_muted: bool) -> Result<Instant, Closed> {
+        // A client that waits for the node, or is muted, is not idle. A client that does not read
+        // its answers is idle, whatever it sends.
+        let waits_for_node = !self.in_flight.is_empty() && self.output.is_empty();
+        if waits_for_node || is_muted {
+            self.last_active = now;
+        }
+
+        // A frame counts as slow only while the node is ready to read it.
+        let frame_began = if self.may_read() { self.frame_began } else { None };
+        if frame_began.is_some_and(|began| now >= began + self.settings.idle_max) {
+            return Err(Closed::SlowFrame);
+        }
+        if now >= self.last_active + self.settings.idle_max {
+            return Err(Closed::Idle);
+        }
+
+        let idle_since = frame_began.map_or(self.last_active, |began| began.min(self.last_active));
+        Ok(idle_since + self.settings.idle_max)
     }
 }

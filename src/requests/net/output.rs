@@ -50,12 +50,12 @@ pub(crate) struct Output {
     /// The remaining size of all chunks.
     queued_bytes: usize,
     /// Whether a TLS session may hold bytes that the socket has not taken.
-    is_held_back: bool,
+    tls_needs_flush: bool,
 }
 
 impl Output {
     pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty() && !self.is_held_back
+        self.chunks.is_empty() && !self.tls_needs_flush
     }
 
     /// The number of bytes that are not sent yet.
@@ -112,18 +112,20 @@ impl Output {
             }
 
             // If a file comes first, or right after some bytes, read its next piece, so that these
-            // bytes leave with it.
-            let file_index = if matches!(self.chunks[0], Chunk::Bytes(_)) { 1 } else { 0 };
-            match self.poll_piece(file_index, stream, cx)? {
-                // Nothing can be sent before the piece is read from the disk.
-                Poll::Pending if file_index == 0 => return Poll::Pending,
+            // bytes leave with it. Nothing happens if the chunk at that index is no file.
+            let starts_with_bytes = matches!(self.chunks[0], Chunk::Bytes(_));
+            let possible_file = if starts_with_bytes { 1 } else { 0 };
+            match self.poll_load_and_send(possible_file, stream, cx)? {
                 // The socket has taken bytes straight from the page cache.
                 Poll::Ready(sent @ 1..) => {
                     self.advance(sent);
                     continue;
                 }
-                // There are bytes at the front of the queue, which are written below.
-                _ => {}
+                // Nothing was sent, and there are bytes at the front of the queue.
+                Poll::Ready(0) => {}
+                // The piece is being read from the disk. Only the bytes before it can be sent.
+                Poll::Pending if starts_with_bytes => {}
+                Poll::Pending => return Poll::Pending,
             }
 
             let sent = ready!(self.poll_write(Pin::new(stream), cx))?;
@@ -131,13 +133,13 @@ impl Output {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.advance(sent);
-            self.is_held_back = matches!(stream, Stream::Tls(_));
+            // TLS may keep written bytes in its own buffer, which is flushed at the end.
+            self.tls_needs_flush = matches!(stream, Stream::Tls(_));
         }
 
-        // TLS may keep written bytes in its own buffer.
-        if self.is_held_back {
+        if self.tls_needs_flush {
             ready!(Pin::new(stream).poll_flush(cx))?;
-            self.is_held_back = false;
+            self.tls_needs_flush = false;
         }
         Poll::Ready(Ok(()))
     }
@@ -146,7 +148,7 @@ impl Output {
     ///
     /// A plain socket may be given the chunk before it and the piece on the way. Returns how many
     /// bytes it has taken.
-    fn poll_piece(
+    fn poll_load_and_send(
         &mut self,
         index: usize,
         stream: &Stream,
@@ -155,7 +157,8 @@ impl Output {
         let mut chunks = self.chunks.iter_mut();
         let head = chunks.by_ref().take(index).find_map(|chunk| chunk.bytes()).unwrap_or_default();
         let Some(Chunk::File(pieces)) = chunks.next() else { return Poll::Ready(Ok(0)) };
-        let (piece, sent) = ready!(pieces.poll_next(stream.as_tcp().map(AsFd::as_fd), head, cx))?;
+        let (piece, sent) =
+            ready!(pieces.poll_read_and_send(stream.as_tcp().map(AsFd::as_fd), head, cx))?;
         if pieces.is_done() {
             self.chunks[index] = Chunk::Shared(piece);
         } else {

@@ -24,70 +24,77 @@ thread_local! {
 pub(super) struct Pieces {
     slice: RecordsSlice,
     /// The number of bytes that were read.
-    read: usize,
+    position: usize,
     /// The read of a piece that has left the page cache since the fetch.
     loading: Option<Blocking<io::Result<Piece>>>,
 }
 
 impl Pieces {
     pub(super) const fn new(slice: RecordsSlice) -> Self {
-        Self { slice, read: 0, loading: None }
+        Self { slice, position: 0, loading: None }
     }
 
     pub(super) const fn is_done(&self) -> bool {
-        self.read >= self.slice.len
+        self.position >= self.slice.len
     }
 
-    /// Reads the next whole batches and checks them. Returns them, and the number of bytes that
-    /// were already sent. After an error the response cannot be completed.
+    /// Reads the next whole batches and checks them, and may begin to send them. Returns them, and
+    /// the number of bytes that were sent. After an error the response cannot be completed.
     ///
-    /// If the batches are in the page cache and there is a `socket` without TLS, it is given `head`
-    /// and the batches' pages at once, and may take some of those bytes. Other batches are read on
-    /// the blocking pool, and nothing is sent.
-    pub(super) fn poll_next(
+    /// Batches in the page cache can be sent without a copy, if there is a `socket` without TLS.
+    /// `head` are the bytes of the response that precede the batches. They are sent first, and count
+    /// in the returned number. Other batches are read on the blocking pool, and nothing is sent.
+    pub(super) fn poll_read_and_send(
         &mut self,
         socket: Option<BorrowedFd<'_>>,
         head: &[u8],
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<(Bytes, usize)>> {
-        let slice = &self.slice;
-        let from = self.read;
         // Reuse one of this thread's spare buffers.
         let mut piece = Piece::spare();
+        if self.loading.is_none()
+            && let Some(result) = self.read_cached_and_send(&mut piece, socket, head)
+        {
+            let sent = result?;
+            self.position += piece.len;
+            return Poll::Ready(Ok((Bytes::from_owner(piece), sent)));
+        }
 
-        // Try the page cache first, unless a read from the disk is already under way. `lend_piece`
-        // also returns the checked pages themselves, which a socket can send without a copy.
-        let read_piece = || match socket {
-            Some(_) => slice.lend_piece(from, PIECE_BYTES, &mut piece.buffer),
-            None => Ok((slice.read_piece(from, PIECE_BYTES, &mut piece.buffer)?, None)),
-        };
-        let cached = if self.loading.is_none() { cached_only(read_piece) } else { None };
+        let from = self.position;
+        let loading = self.loading.get_or_insert_with(|| {
+            let slice = self.slice.clone();
+            spawn_blocking(move || piece.fill(&slice, from))
+        });
+        let loaded = ready!(Pin::new(loading).poll(cx));
+        self.loading = None;
+        let loaded_piece = loaded??;
+        self.position += loaded_piece.len;
+        Poll::Ready(Ok((Bytes::from_owner(loaded_piece), 0)))
+    }
 
-        let mut sent = 0;
-        let piece = match cached {
-            Some(cached) => {
-                let (len, pages) = cached?;
-                piece.len = len;
-                if let Some(mut pages) = pages
-                    && let Some(socket) = socket
-                {
-                    sent = pages.send(socket, head, len);
-                }
-                piece
-            }
+    /// Reads the next batches from the page cache into `piece`, and offers `head` and the batches to
+    /// `socket`. Returns how many bytes the socket has taken, or `None` if the read needs the disk.
+    fn read_cached_and_send(
+        &self,
+        piece: &mut Piece,
+        socket: Option<BorrowedFd<'_>>,
+        head: &[u8],
+    ) -> Option<io::Result<usize>> {
+        // `lend_piece` also returns the checked pages themselves, which a socket can send.
+        let cached = cached_only(|| match socket {
+            Some(_) => self.slice.lend_piece(self.position, PIECE_BYTES, &mut piece.buffer),
             None => {
-                let loading = self.loading.get_or_insert_with(|| {
-                    let slice = slice.clone();
-                    spawn_blocking(move || piece.fill(&slice, from))
-                });
-                let loaded = ready!(Pin::new(loading).poll(cx));
-                self.loading = None;
-                loaded??
+                Ok((self.slice.read_piece(self.position, PIECE_BYTES, &mut piece.buffer)?, None))
             }
-        };
+        })?;
 
-        self.read += piece.len;
-        Poll::Ready(Ok((Bytes::from_owner(piece), sent)))
+        Some(cached.map(|(len, pages)| {
+            piece.len = len;
+            match (pages, socket) {
+                (Some(mut pages), Some(socket)) => pages.send(socket, head, len),
+                _ => 0,
+            }
+        }))
     }
 }
 

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use super::{Attempt, principal_and_session_ms};
+use super::{Attempt, NO_LIMIT, principal_and_session_ms};
 use crate::api::authorize::java_host_address;
 use crate::api::context::Context;
 use vltava_network::ldap::{Lease, Member};
@@ -56,6 +56,14 @@ pub struct Grant {
     lease: Option<Lease>,
 }
 
+/// Who the credentials belong to, and how that was found out.
+struct Proof {
+    mechanism: Mechanism,
+    identity: Identity,
+    /// If the LDAP directory has checked the password: how long that check is valid.
+    directory_valid_ms: Option<i64>,
+}
+
 fn users(context: &Context) -> ClusterUsers {
     ClusterUsers { image: context.image(), now_ms: context.clock.now() }
 }
@@ -76,9 +84,7 @@ impl Grant {
 }
 
 impl Credentials {
-    /// Authenticates the credentials with the SASL mechanisms of a listener, and returns the login
-    /// with its expiry. If the mechanisms refuse a password, the listener's LDAP directory checks
-    /// it, unless the user has an account on the listener itself.
+    /// Authenticates the credentials at a listener, and returns the login with its expiry.
     pub async fn check(
         &self,
         context: &Context,
@@ -89,51 +95,66 @@ impl Credentials {
             .as_ref()
             .ok_or_else(|| refusal("the listener has no SASL mechanisms"))?;
         let users = users(context);
-
-        // Set if the directory has checked the password: how long its check is valid.
-        let mut directory_login_ms = None;
-        let (mechanism, identity) = match self {
-            Self::Token(token) => {
-                (Mechanism::OAuthBearer, check_token(context, logins, token).await?)
-            }
-            Self::Password { user, password } => {
-                let outcome = check_password(logins, user, password, &users).await;
-                if outcome.is_err()
-                    && let Some(directory) = security.password_directory()
-                    && !logins.server.has_account(user)
-                {
-                    directory_login_ms = i64::try_from(directory.login_age_max().as_millis()).ok();
-                    (Mechanism::Plain, Box::pin(directory.log_in(user, password)).await?)
-                } else {
-                    outcome?
-                }
-            }
-            Self::Unreadable => {
-                return Err(refusal("the Authorization header is neither Basic nor Bearer"));
-            }
-        };
+        let Proof { mechanism, identity, directory_valid_ms } =
+            self.authenticate(context, security, logins, &users).await?;
 
         // A password that has changed in the directory is noticed only at the next login, so the
-        // session must not outlast the directory's check. A limit of 0 means that there is none.
-        let limits = directory_login_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
-        let reauth_max_ms = limits.filter(|ms| *ms > 0).min().unwrap_or(0);
+        // session must not outlast the directory's check.
+        let limits = directory_valid_ms.into_iter().chain([logins.reauth_max_ms(mechanism)]);
+        let reauth_max_ms = limits.filter(|ms| *ms > NO_LIMIT).min().unwrap_or(NO_LIMIT);
         let (principal, session_ms) =
             principal_and_session_ms(&identity, reauth_max_ms, context.clock.now());
-        let is_from_directory = directory_login_ms.is_some();
+
         // Add the user's groups from the directory, if the listener has one. The login is then
         // valid only as long as the directory's answer about the user (`lease`).
+        let is_from_directory = directory_valid_ms.is_some();
         let Member { principal, lease } = security.member(principal, is_from_directory).await?;
 
-        // The grant remembers the SCRAM credential and the listener's settings that the login was
-        // checked against.
+        // `Grant::is_current` ends the login when the SCRAM credential or the listener's settings
+        // change, so the grant remembers both.
         Ok(Grant {
             lease,
             scram: users.scram(mechanism, principal.name()),
-            ends_ms: (session_ms > 0).then(|| context.clock.monotonic().saturating_add(session_ms)),
+            ends_ms: (session_ms > NO_LIMIT)
+                .then(|| context.clock.monotonic().saturating_add(session_ms)),
             security: Arc::downgrade(security),
             principal,
             mechanism,
         })
+    }
+
+    /// Checks the credentials with the listener's SASL mechanisms. If these refuse a password, the
+    /// listener's LDAP directory checks it, unless the user has an account on the listener itself.
+    async fn authenticate(
+        &self,
+        context: &Context,
+        security: &ListenerSecurity,
+        logins: &Logins,
+        users: &ClusterUsers,
+    ) -> Result<Proof, Failure> {
+        match self {
+            Self::Token(token) => {
+                let identity = check_token(context, logins, token).await?;
+                Ok(Proof { mechanism: Mechanism::OAuthBearer, identity, directory_valid_ms: None })
+            }
+            Self::Password { user, password } => {
+                let outcome = check_password(logins, user, password, users).await;
+                if outcome.is_err()
+                    && let Some(directory) = security.password_directory()
+                    && !logins.server.has_account(user)
+                {
+                    let directory_valid_ms =
+                        i64::try_from(directory.login_age_max().as_millis()).ok();
+                    let identity = Box::pin(directory.log_in(user, password)).await?;
+                    return Ok(Proof { mechanism: Mechanism::Plain, identity, directory_valid_ms });
+                }
+                let (mechanism, identity) = outcome?;
+                Ok(Proof { mechanism, identity, directory_valid_ms: None })
+            }
+            Self::Unreadable => {
+                Err(refusal("the Authorization header is neither Basic nor Bearer"))
+            }
+        }
     }
 }
 

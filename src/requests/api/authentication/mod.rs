@@ -38,6 +38,8 @@ use vltava_security::users::ClusterUsers;
 
 /// The lifetime of a session that never expires.
 const ENDLESS: u64 = u64::MAX;
+/// In place of a session's length in ms, or of a limit for it: the session does not end.
+const NO_LIMIT: i64 = 0;
 /// The shortest time between two logins on one connection, as in Kafka.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,9 +53,9 @@ pub struct Authentication {
     principal: OnceLock<Principal>,
     /// Only the connection's thread uses it, so the lock is never contended.
     current: Mutex<Current>,
-    /// How long requests other than those of the login are accepted, in ms after `since`; 0 until the peer is
+    /// Until when requests other than those of the login are accepted, in ms after `since`; 0 until the peer is
     /// authenticated.
-    open_ms: AtomicU64,
+    session_end_ms: AtomicU64,
     /// When the connection was opened.
     since: Instant,
     /// The validity of the LDAP directory's answer about the user, if the directory was asked.
@@ -88,9 +90,9 @@ enum Stage {
     /// No SASL exchange has begun.
     Waiting,
     /// An exchange is under way; `framed` is whether its messages come in SaslAuthenticate requests.
-    Running { mechanism: Mechanism, exchange: Exchange, framed: bool, again_at: Instant },
-    /// The peer is authenticated. `again_at` is the earliest time at which it may re-authenticate.
-    Done { mechanism: Mechanism, again_at: Instant },
+    Running { mechanism: Mechanism, exchange: Exchange, framed: bool, next_login_at: Instant },
+    /// The peer is authenticated. `next_login_at` is the earliest time at which it may re-authenticate.
+    Done { mechanism: Mechanism, next_login_at: Instant },
     /// The login has failed, and the connection ends.
     Failed,
 }
@@ -139,7 +141,7 @@ impl Authentication {
                 ..Current::default()
             }),
             principal: principal.into(),
-            open_ms: AtomicU64::new(ENDLESS),
+            session_end_ms: AtomicU64::new(ENDLESS),
             since: Instant::now(),
             lease: OnceLock::new(),
             login: None,
@@ -151,7 +153,7 @@ impl Authentication {
         Self {
             principal: OnceLock::new(),
             current: Mutex::default(),
-            open_ms: AtomicU64::new(0),
+            session_end_ms: AtomicU64::new(0),
             since: Instant::now(),
             lease: OnceLock::new(),
             login: Some(Login { security, stage: Mutex::new(Stage::Waiting) }),
@@ -199,7 +201,7 @@ impl Authentication {
 
     /// The request size limit for an unauthenticated peer; none after authentication.
     pub(crate) fn frame_bytes_max(&self) -> Option<usize> {
-        if self.open_ms.load(Ordering::Acquire) > 0 {
+        if self.session_end_ms.load(Ordering::Acquire) > 0 {
             return None;
         }
         self.logins(|logins| logins.frame_bytes_max)
@@ -211,15 +213,15 @@ impl Authentication {
         if self.lease.get().is_some_and(Lease::is_over) {
             return false;
         }
-        let open_ms = self.open_ms.load(Ordering::Acquire);
-        if open_ms == ENDLESS {
+        let session_end_ms = self.session_end_ms.load(Ordering::Acquire);
+        if session_end_ms == ENDLESS {
             return true;
         }
 
         let is_open = self.is_open(now);
         match api {
             // During a SASL exchange, its handler refuses it and closes the connection.
-            ApiKey::ApiVersions => is_open || open_ms == 0 || self.is_running(),
+            ApiKey::ApiVersions => is_open || session_end_ms == 0 || self.is_running(),
             ApiKey::SaslHandshake => true,
             ApiKey::SaslAuthenticate => is_open || self.is_running(),
             _ => is_open && !self.is_running(),
@@ -229,8 +231,8 @@ impl Authentication {
     /// Whether other requests than those of the login are accepted at `now`.
     pub(super) fn is_open(&self, now: Instant) -> bool {
         let age = now.saturating_duration_since(self.since).as_millis();
-        let open_ms = self.open_ms.load(Ordering::Acquire);
-        open_ms == ENDLESS || age < u128::from(open_ms)
+        let session_end_ms = self.session_end_ms.load(Ordering::Acquire);
+        session_end_ms == ENDLESS || age < u128::from(session_end_ms)
     }
 
     /// How long a failed login waits for its response: `connection.failed.authentication.delay.ms`.
@@ -246,7 +248,7 @@ impl Authentication {
 
     /// Whether the next frame is a bare message of an exchange, as after SaslHandshake in version 0.
     pub(super) fn expects_message(&self) -> bool {
-        self.open_ms.load(Ordering::Acquire) != ENDLESS
+        self.session_end_ms.load(Ordering::Acquire) != ENDLESS
             && self.login.as_ref().is_some_and(|login| {
                 matches!(*login.stage.lock(), Stage::Running { framed: false, .. })
             })
@@ -276,13 +278,13 @@ impl Authentication {
         let mut stage = login.stage.lock();
 
         // `previous` is the mechanism of the first login, if this is a re-authentication.
-        // `again_at` is the earliest time for the login after this one.
-        let (previous, again_at) = match *stage {
+        let (previous, next_login_at) = match *stage {
             Stage::Waiting => (None, now),
             // A re-authentication is refused if it comes too early, or if the session never ends
-            // and so needs none. `open_ms` is the time at which the session ends.
-            Stage::Done { mechanism, again_at }
-                if now >= again_at && self.open_ms.load(Ordering::Acquire) != ENDLESS =>
+            // and so needs none.
+            Stage::Done { mechanism, next_login_at }
+                if now >= next_login_at
+                    && self.session_end_ms.load(Ordering::Acquire) != ENDLESS =>
             {
                 (Some(mechanism), now + LOGIN_INTERVAL)
             }
@@ -300,7 +302,7 @@ impl Authentication {
             .ok_or(ErrorCode::UnsupportedSaslMechanism)?;
         // `again` marks a re-authentication, which only changes the exchange's error messages.
         let exchange = if previous.is_some() { exchange.again() } else { exchange };
-        *stage = Stage::Running { mechanism, exchange, framed, again_at };
+        *stage = Stage::Running { mechanism, exchange, framed, next_login_at };
         Ok(())
     }
 
@@ -335,9 +337,9 @@ impl Authentication {
         let now = Instant::now();
 
         // The lock is released before the directory is asked.
-        let (mechanism, again_at, next) = {
+        let (mechanism, next_login_at, next) = {
             let mut stage = login.stage.lock();
-            let Stage::Running { mechanism, exchange, again_at, .. } = &mut *stage else {
+            let Stage::Running { mechanism, exchange, next_login_at, .. } = &mut *stage else {
                 return Err(ErrorCode::IllegalSaslState);
             };
             let next = if let Some(directory) = security.password_directory()
@@ -347,7 +349,7 @@ impl Authentication {
             } else {
                 NextStep::Handled(exchange.step(message, users, users.now_ms))
             };
-            (*mechanism, *again_at, next)
+            (*mechanism, *next_login_at, next)
         };
 
         let is_from_directory = matches!(next, NextStep::AskDirectory { .. });
@@ -366,24 +368,54 @@ impl Authentication {
 
         // The exchange is over. A proven user may still be refused: by the directory, which is
         // asked for its groups, or because it is not the user of the first login.
-        let admitting = async {
-            let (message, identity) = proved?;
-            let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
-            let (principal, session_ms) =
-                principal_and_session_ms(&identity, reauth_max_ms.unwrap_or(0), users.now_ms);
-            let member = security.member(principal, is_from_directory).await?;
-            self.admit(member.principal, session_ms, now)?;
-            // From here on, the connection ends when the directory's answer about the user expires.
-            self.hold(member.lease);
-            Ok::<_, Failure>(Progress::Done { message, session_ms })
+        let progress = match proved {
+            Ok((message, identity)) => {
+                let (principal, session_ms) = self.new_session(&identity, mechanism, users.now_ms);
+                match self
+                    .finish_login(&security, principal, is_from_directory, session_ms, now)
+                    .await
+                {
+                    Ok(()) => Progress::Done { message, session_ms },
+                    Err(failure) => Progress::Failed(failure),
+                }
+            }
+            Err(failure) => Progress::Failed(failure),
         };
-        let progress = admitting.await.unwrap_or_else(Progress::Failed);
 
         *login.stage.lock() = match progress {
-            Progress::Done { .. } => Stage::Done { mechanism, again_at },
+            Progress::Done { .. } => Stage::Done { mechanism, next_login_at },
             _ => Stage::Failed,
         };
         Ok((mechanism, progress))
+    }
+
+    /// Returns the user that `identity` proves, and the length of its session in ms. `now_ms` is
+    /// the wall-clock time, by which credentials expire.
+    fn new_session(
+        &self,
+        identity: &Identity,
+        mechanism: Mechanism,
+        now_ms: Millis,
+    ) -> (Principal, i64) {
+        let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
+        principal_and_session_ms(identity, reauth_max_ms.unwrap_or(NO_LIMIT), now_ms)
+    }
+
+    /// Adds the groups from the LDAP directory to a proven user, and opens the connection to its
+    /// requests. `is_from_directory` tells that the directory has checked the password.
+    async fn finish_login(
+        &self,
+        security: &ListenerSecurity,
+        principal: Principal,
+        is_from_directory: bool,
+        session_ms: i64,
+        now: Instant,
+    ) -> Result<(), Failure> {
+        let member = security.member(principal, is_from_directory).await?;
+        self.admit(member.principal, session_ms, now)?;
+        // From here on, the connection ends when the directory's answer about the user expires.
+        self.hold(member.lease);
+        Ok(())
     }
 
     /// Makes the connection end when the directory's answer about its user is no longer valid.
@@ -402,8 +434,8 @@ impl Authentication {
         }
     }
 
-    /// Accepts requests of `principal` for `session_ms` from `now` on; 0 means for ever. Fails if
-    /// the connection has logged in as another user before.
+    /// Accepts requests of `principal` for `session_ms` from `now` on; 0 or less means for ever.
+    /// Fails if the connection has logged in as another user before.
     fn admit(&self, principal: Principal, session_ms: i64, now: Instant) -> Result<(), Failure> {
         let first = self.principal.get_or_init(|| principal.clone());
         if *first != principal {
@@ -422,14 +454,14 @@ impl Authentication {
 
         // Take over the groups of this login, and forget what was derived from the earlier groups.
         *self.current.lock() = Current { groups: principal.groups().clone(), ..Current::default() };
-        // `open_ms` is the end of the session, counted from the opening of the connection
-        // (`since`). So the connection's age is added to the session's length.
+        // The session's end is counted from the opening of the connection, so the connection's age
+        // is added to the session's length.
         let age = u64::try_from(now.saturating_duration_since(self.since).as_millis());
-        let open_ms = match u64::try_from(session_ms) {
+        let session_end_ms = match u64::try_from(session_ms) {
             Ok(0) | Err(_) => ENDLESS,
             Ok(session_ms) => age.unwrap_or(0).saturating_add(session_ms),
         };
-        self.open_ms.store(open_ms, Ordering::Release);
+        self.session_end_ms.store(session_end_ms, Ordering::Release);
         Ok(())
     }
 }

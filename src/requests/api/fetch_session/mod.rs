@@ -72,7 +72,7 @@ const FINAL_EPOCH: i32 = -1;
 
 /// The memory limit for the partitions of all sessions, in bytes: enough for half a million. Clients can name
 /// partitions that do not exist.
-const WEIGHT_MAX: usize = 128 << 20;
+const MEMORY_BYTES_MAX: usize = 128 << 20;
 
 /// A topic as the request names it: by id since version 13, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -226,12 +226,41 @@ pub(crate) struct SessionRequest {
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
     /// Whether the request continues a stream, and so knows that the session's positions are ahead of the follower's.
-    pub(crate) is_ahead: bool,
+    pub(crate) continues_stream: bool,
     pub(crate) read_committed: bool,
     /// The interval at which each partition is read, even without a change. Up to twice that in large sessions.
     pub(crate) review_ms: Millis,
     /// How long routine notifications are deferred, such as a new high watermark without new records.
     pub(crate) routine_ms: Millis,
+}
+
+impl Session {
+    /// Checks that an incremental `request` may use this session, and binds the session to the
+    /// request's `connection`.
+    fn accept(&mut self, request: SessionRequest, connection: &Arc<()>) -> Result<(), ErrorCode> {
+        // A follower may keep several fetches under way, which is called a stream. The session's
+        // fetch offsets then run ahead of what the follower has confirmed. A request outside of the
+        // stream cannot use such a session: its sender may lack the records that were sent last.
+        if self.is_ahead && !request.continues_stream {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+
+        if self.connection.as_ptr() != Arc::as_ptr(connection) {
+            // The session moves to another connection only after its own has closed.
+            if self.connection.strong_count() > 0 {
+                return Err(ErrorCode::FetchSessionIdNotFound);
+            }
+            self.connection = Arc::downgrade(connection);
+        }
+
+        if self.request.uses_ids != request.uses_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        if self.epoch != request.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        Ok(())
+    }
 }
 
 impl SessionRequest {
@@ -266,9 +295,9 @@ struct Shard {
     /// can end the session.
     random: fn() -> i32,
     /// The memory of the partitions in all shards, in bytes.
-    weight: Arc<AtomicUsize>,
-    /// The limit for `weight`. A new session must fit, and a session that grows beyond the limit ends.
-    weight_max: usize,
+    memory_bytes: Arc<AtomicUsize>,
+    /// The limit for `memory_bytes`. A new session must fit, and a session that grows beyond the limit ends.
+    memory_bytes_max: usize,
     /// The number of sessions that were replaced.
     evictions: u64,
 }
@@ -292,14 +321,14 @@ impl Shard {
             slots,
             eviction_ms,
             random,
-            weight: Arc::default(),
-            weight_max: WEIGHT_MAX,
+            memory_bytes: Arc::default(),
+            memory_bytes_max: MEMORY_BYTES_MAX,
             evictions: 0,
         }
     }
 
-    fn weight(&self) -> usize {
-        self.weight.load(Ordering::Relaxed)
+    fn memory_bytes(&self) -> usize {
+        self.memory_bytes.load(Ordering::Relaxed)
     }
 
     /// Turns a request into a plan, which lists the partitions to read. For an incremental request,
@@ -324,38 +353,24 @@ impl Shard {
 
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        // In streamed replication the session's fetch offsets run ahead of what the follower has
-        // confirmed (`is_ahead`). A request outside of the stream cannot use such a session: its
-        // sender may lack the records that were sent last.
-        if session.is_ahead && !request.is_ahead {
-            return Err(ErrorCode::FetchSessionIdNotFound);
-        }
-        if session.connection.as_ptr() != Arc::as_ptr(connection) {
-            // The session moves to another connection only after its own has closed.
-            if session.connection.strong_count() > 0 {
-                return Err(ErrorCode::FetchSessionIdNotFound);
-            }
-            session.connection = Arc::downgrade(connection);
-        }
-        if session.request.uses_ids != request.uses_ids {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        if session.epoch != request.epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
+        session.accept(request, connection)?;
 
-        // Apply the changes, and count the session's memory (`weight`) against the node's limit.
-        let weight_before = session.weight;
+        let bytes_before = session.memory_bytes;
         session.change(partitions.drain(..), forgotten);
-        // The plan reuses this vector, and may wait for long, so it must not keep more memory than
-        // it needs.
-        partitions.shrink_to(session.len());
-        let weight_after = session.weight;
-        if weight_after != weight_before {
+        // The plan reuses the drained vector. It may wait for long, so it must not keep more memory
+        // than it needs.
+        let mut plan_buffer = partitions;
+        plan_buffer.shrink_to(session.len());
+
+        // Count the change of the session's memory against the node's limit.
+        let bytes_after = session.memory_bytes;
+        if bytes_after != bytes_before {
             // The wrapping sum also subtracts, if the session has shrunk.
-            self.weight.fetch_add(weight_after.wrapping_sub(weight_before), Ordering::Relaxed);
+            self.memory_bytes.fetch_add(bytes_after.wrapping_sub(bytes_before), Ordering::Relaxed);
         }
-        if weight_after > weight_before && self.weight.load(Ordering::Relaxed) > self.weight_max {
+        if bytes_after > bytes_before
+            && self.memory_bytes.load(Ordering::Relaxed) > self.memory_bytes_max
+        {
             // The session has outgrown the limit, and ends. The client then sends a full request,
             // which is served without a session if there is still no room.
             self.remove(request.id);
@@ -364,7 +379,7 @@ impl Shard {
 
         session.epoch = next_epoch(session.epoch);
         let mut plan = Plan {
-            wanted: partitions,
+            wanted: plan_buffer,
             interests: Vec::new(),
             news: session.news.clone(),
             // React only to change notifications that may end a wait, not to routine ones.
@@ -437,15 +452,15 @@ impl Shard {
             return INVALID_SESSION_ID;
         }
 
-        let weight: usize = plan.wanted.iter().map(Wanted::weight).sum();
-        let is_short_of_memory = self.weight() + weight > self.weight_max;
+        let memory_bytes: usize = plan.wanted.iter().map(Wanted::memory_bytes).sum();
+        let is_short_of_memory = self.memory_bytes() + memory_bytes > self.memory_bytes_max;
         self.remove_dead(is_short_of_memory, now);
         let id = self.draw_id();
-        if self.weight() + weight > self.weight_max {
+        if self.memory_bytes() + memory_bytes > self.memory_bytes_max {
             return INVALID_SESSION_ID;
         }
 
-        self.weight.fetch_add(weight, Ordering::Relaxed);
+        self.memory_bytes.fetch_add(memory_bytes, Ordering::Relaxed);
         self.sessions.insert(id, Session::new(request, plan, outcomes, now));
         id
     }
@@ -475,7 +490,7 @@ impl Shard {
                 session.is_abandoned() && session.privileged
             };
             if is_dead {
-                self.weight.fetch_sub(session.weight, Ordering::Relaxed);
+                self.memory_bytes.fetch_sub(session.memory_bytes, Ordering::Relaxed);
             }
             !is_dead
         });
@@ -484,8 +499,10 @@ impl Shard {
     /// Removes a session, and returns whether it existed.
     fn remove(&mut self, id: i32) -> bool {
         let removed = self.sessions.remove(&id);
-        self.weight
-            .fetch_sub(removed.as_ref().map_or(0, |session| session.weight), Ordering::Relaxed);
+        self.memory_bytes.fetch_sub(
+            removed.as_ref().map_or(0, |session| session.memory_bytes),
+            Ordering::Relaxed,
+        );
         removed.is_some()
     }
 
@@ -538,7 +555,7 @@ fn distinct(named: Vec<Wanted>) -> Vec<Wanted> {
 
 impl Wanted {
     /// The memory that this partition takes in a session, in bytes.
-    fn weight(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         let name = match &self.topic {
             TopicRef::Id(_) => 0,
             TopicRef::Name(name) => name.len(),

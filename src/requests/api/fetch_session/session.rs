@@ -45,7 +45,7 @@ pub(super) struct Session {
     /// The start of the session. For the eviction time it is protected from sessions with a higher priority.
     pub(super) created: Millis,
     /// The memory of its partitions, in bytes.
-    pub(super) weight: usize,
+    pub(super) memory_bytes: usize,
     /// Whether the next request must read all partitions.
     pub(super) is_outdated: bool,
     /// Whether a stream has moved a position past records that the follower may lack.
@@ -87,7 +87,7 @@ impl Session {
             first_connection: plan.connection.clone(),
             last_used: now,
             created: now,
-            weight: 0,
+            memory_bytes: 0,
             is_outdated: false,
             is_ahead: false,
             news: plan.news.clone(),
@@ -104,8 +104,8 @@ impl Session {
         for wanted in &plan.wanted {
             session.add(wanted.clone());
         }
-        // Remember what the client is told. The first response includes all partitions, so the
-        // list of those to include is not needed.
+        // Remember what the client is told. `update` also returns which partitions to include, but
+        // the first response includes them all.
         session.update(plan, outcomes);
         session
     }
@@ -130,7 +130,7 @@ impl Session {
             // The cast cannot overflow: the memory limit of sessions allows far fewer partitions.
             self.partitions.len() as Slot - 1
         });
-        self.weight += wanted.weight();
+        self.memory_bytes += wanted.memory_bytes();
         self.slots.insert((wanted.topic.clone(), wanted.partition), slot);
         self.next_turn += 1;
         self.partitions[slot as usize] = Some(SessionPartition {
@@ -175,7 +175,7 @@ impl Session {
 
         for slot in forgotten.iter().filter_map(|key| self.slots.remove(key)) {
             let partition = self.partitions[slot as usize].take();
-            self.weight -= partition.map_or(0, |partition| partition.wanted.weight());
+            self.memory_bytes -= partition.map_or(0, |partition| partition.wanted.memory_bytes());
             self.free.push(slot);
         }
         if !forgotten.is_empty() {

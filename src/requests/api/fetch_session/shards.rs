@@ -32,11 +32,11 @@ impl FetchSessions {
     /// replaced.
     pub fn new(slots: usize, eviction_ms: Millis, random: fn() -> i32) -> Self {
         let count = (slots / SLOTS_MIN).clamp(1, SHARDS_MAX);
-        let weight = Arc::default();
+        let memory_bytes = Arc::default();
         let shard = |index: usize| {
             Mutex::new(Shard {
                 place: (index as i32, count as i32),
-                weight: Arc::clone(&weight),
+                memory_bytes: Arc::clone(&memory_bytes),
                 ..Shard::new((slots + index) / count, eviction_ms, random)
             })
         };

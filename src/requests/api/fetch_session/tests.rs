@@ -27,7 +27,7 @@ fn wanted(partition: PartitionId, fetch_offset: Offset) -> Wanted {
 #[test]
 fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
     let mut sessions = Shard::new(1_000, 120_000, next_id);
-    sessions.weight_max = 25 * (size_of::<SessionPartition>() + OVERHEAD + 1_000);
+    sessions.memory_bytes_max = 25 * (size_of::<SessionPartition>() + OVERHEAD + 1_000);
     let long = |n: usize| Wanted {
         topic: TopicRef::Name(format!("{n:01000}").into()),
         ..wanted(n as PartitionId, 0)
@@ -45,26 +45,29 @@ fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
     let more: Vec<_> = (0..10).map(|n| long(100 + n)).collect();
     let grown = sessions.begin(request(made[0], 1), more, &[], &any(), 0);
     assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
-    assert_eq!((sessions.len(), sessions.weight() * 5), (1, sessions.weight_max * 2));
+    assert_eq!((sessions.len(), sessions.memory_bytes() * 5), (1, sessions.memory_bytes_max * 2));
     // Removed partitions need no memory.
     let forgotten: Vec<_> = (10..15).map(|n| (long(n).topic, long(n).partition)).collect();
     sessions.begin(request(made[1], 1), Vec::new(), &forgotten, &any(), 0).unwrap();
-    assert_eq!(sessions.weight() * 5, sessions.weight_max);
+    assert_eq!(sessions.memory_bytes() * 5, sessions.memory_bytes_max);
     sessions.begin(request(made[1], FINAL_EPOCH), Vec::new(), &[], &any(), 0).unwrap();
-    assert_eq!((sessions.len(), sessions.weight()), (0, 0));
+    assert_eq!((sessions.len(), sessions.memory_bytes()), (0, 0));
 }
 
 #[test]
 fn abandoned_sessions_leave_their_memory_to_new_ones() {
     for (from_follower, kept) in [(true, 1), (false, 2)] {
         let mut sessions = Shard::new(1_000, 120_000, next_id);
-        sessions.weight_max = 2 * wanted(0, 0).weight();
+        sessions.memory_bytes_max = 2 * wanted(0, 0).memory_bytes();
         let first = SessionRequest { from_follower, ..request(0, 0) };
         for _ in 0..10 {
             let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).unwrap();
             assert!(sessions.finish(&mut plan, first, &[outcome(0, 0)], 0).0 > 0);
         }
-        assert_eq!((sessions.len(), sessions.weight()), (kept, kept * wanted(0, 0).weight()));
+        assert_eq!(
+            (sessions.len(), sessions.memory_bytes()),
+            (kept, kept * wanted(0, 0).memory_bytes())
+        );
     }
 }
 
@@ -91,7 +94,7 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
         epoch,
         uses_ids: false,
         from_follower: false,
-        is_ahead: false,
+        continues_stream: false,
         read_committed: false,
         review_ms: 5_000,
         routine_ms: 0,

@@ -14,7 +14,7 @@ use vltava_controller::topic_rules::check_replacement_rules;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::error::ApiError;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::wire::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -30,57 +30,67 @@ const PERMISSIONS: [&permissions::Permission; 3] = [
 pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let config = config_changes::current_config(&call.context, &call.context.image());
     let resources = &request.resources;
-    let validates_broker_settings = config_changes::validates_broker_settings(&call);
+    let is_broker = config_changes::is_on_broker_listener(&call);
 
     // Check the permissions and the values. This API cannot change log levels.
     let logger_permission = None;
-    let results = config_changes::validate_all(
+    let validated = config_changes::validate_all(
         &call,
         &config,
         PERMISSIONS,
         resources,
-        id,
+        type_and_name,
         logger_permission,
-        |resource| validate(&config, resource, validates_broker_settings),
+        |resource| validate(&config, resource, is_broker),
     )
     .await;
 
     // Check the operator's rules for topics, and that masks and the schema registry stay intact.
-    // `Ok(None)` marks a resource that has passed, and goes to the controller.
-    let results =
-        topic_rules::refuse_settings(&call.context, resources, results, check_replacement_rules)
+    let checked =
+        topic_rules::refuse_settings(&call.context, resources, validated, check_replacement_rules)
             .await;
-    let results = resources
+    let local_results = resources
         .iter()
-        .zip(results)
+        .zip(checked)
         .map(|(resource, result)| {
             result?;
             check_protections(&call, resource)?;
+            // The resource has no result yet: the controller decides.
             Ok(None)
         })
         .collect();
 
-    let ask_controller = async |resources: Vec<AlterConfigsResource>| {
-        let changes = Vec::from_iter(resources.iter().map(guarded_change));
-        // The controller needs to know which masks of fields the caller may lift.
-        let visible_tags = guards::visible_tags(&call, &changes).await;
-        let forwarded = AlterConfigsRequest { resources, ..request.clone() };
-        // Only IncrementalAlterConfigs may copy a mirrored topic's settings against the rules.
-        let may_sync_mirror = false;
-        let response =
-            forward::ask_for_settings(&call, forwarded, visible_tags, may_sync_mirror).await?;
-        Ok(response.responses)
-    };
+    let ask = async |resources| ask_controller(&call, &request, resources).await;
     let responses =
-        config_changes::forward_remaining(resources, results, ask_controller, refused).await;
+        config_changes::forward_remaining(resources, local_results, ask, error_response).await;
     AlterConfigsResponse { responses, ..Default::default() }
+}
+
+/// Forwards `request` to the controller with only `resources`, and returns their results.
+async fn ask_controller(
+    call: &Call,
+    request: &AlterConfigsRequest,
+    resources: Vec<AlterConfigsResource>,
+) -> Result<Vec<AlterConfigsResourceResponse>, ErrorCode> {
+    // A topic's settings can hide the fields with certain tags from readers. The controller lets a
+    // caller uncover only the tags that the caller may see, and cannot check that itself.
+    let changes = Vec::from_iter(resources.iter().map(guarded_change));
+    let visible_tags = guards::readable_resources(call, &changes).await;
+    // A mirror may give a topic the settings of its source even if they break the operator's
+    // rules. That exception exists only in IncrementalAlterConfigs.
+    let may_sync_mirror = false;
+
+    let forwarded = AlterConfigsRequest { resources, ..request.clone() };
+    let response =
+        forward::ask_for_settings(call, forwarded, visible_tags, may_sync_mirror).await?;
+    Ok(response.responses)
 }
 
 /// Refuses changes that would undermine masks, or the cleanup policy of the schema registry's
 /// topic.
 fn check_protections(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
     guards::check_controller(call, &guarded_change(resource))?;
-    check_policy(&call.context, id(resource), value(resource, "cleanup.policy"))
+    check_policy(&call.context, type_and_name(resource), value(resource, "cleanup.policy"))
 }
 
 /// The value that `resource` gives to the setting `key`.
@@ -91,25 +101,25 @@ fn value<'a>(resource: &'a AlterConfigsResource, key: &str) -> Option<&'a str> {
 /// Describes the change of `resource` for the checks that protect masks.
 fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
-    let (kind, name) = id(resource);
+    let (kind, name) = type_and_name(resource);
     let tags = value(resource, MASKED_TAGS);
-    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: true }
+    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces_all: true }
 }
 
-fn id(resource: &AlterConfigsResource) -> (i8, &str) {
+fn type_and_name(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
 }
 
-/// Validates the new settings of one resource. If they are this node's own or the brokers'
-/// defaults, and this node can validate them, returns the configuration that would result.
+/// Validates the new settings of one resource. For this node's own settings and the brokers'
+/// defaults, returns the configuration that would result.
 ///
-/// A broker can validate these settings (`validates_broker_settings`). A controller lacks the
-/// brokers' configuration files, so it validates only its own TLS settings. The values for other
+/// A controller lacks the brokers' configuration files, so of these two it validates only its own
+/// TLS settings. The values for other types of resources are validated after forwarding.
 /// types of resources are validated after forwarding.
 fn validate(
     config: &Config,
     resource: &AlterConfigsResource,
-    validates_broker_settings: bool,
+    is_broker: bool,
 ) -> Result<Option<Config>, ApiError> {
     // Each key may appear once, and needs a value.
     let changes: Vec<_> = resource
@@ -123,7 +133,7 @@ fn validate(
     let keys = resource.configs.iter().map(|change| change.name.as_str());
     let sets_own_tls = config_changes::sets_own_tls(config, name, keys);
     match ResourceType(resource.resource_type) {
-        ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
+        ResourceType::BROKER if is_broker || sets_own_tls => {
             // An empty name stands for the defaults of all brokers.
             let per_broker = !name.is_empty();
             if per_broker {
@@ -140,7 +150,10 @@ fn validate(
     }
 }
 
-fn refused(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+fn error_response(
+    resource: &AlterConfigsResource,
+    error: &ApiError,
+) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: error.code.code(),
         error_message: Some(error.text().to_owned()),

@@ -3,7 +3,7 @@
 //! Errors: NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; a group that does not exist is created.
 //! COORDINATOR_LOAD_IN_PROGRESS: the share coordinator is still busy with an earlier operation of the group.
 
-use super::share_group_heartbeat::{Unit, ask, initialize};
+use super::share_group_heartbeat::{FailureScope, ask, initialize};
 use crate::api::context::{Call, Context};
 use crate::api::permissions;
 use vltava_groups::share::request::{ShareReply, ShareRequest};
@@ -83,12 +83,13 @@ async fn alter(
         return Err(ErrorCode::UnknownServerError);
     };
     if let Some(request) = to_initialize {
-        copy_errors(&mut response, &initialize(context, request, Unit::Partition).await);
+        copy_errors(&mut response, &initialize(context, request, FailureScope::Partition).await);
     }
     Ok(response)
 }
 
-/// Puts the errors of the share coordinator into the response.
+/// Puts the errors of the share coordinator into the response. A partition that has an error already
+/// keeps it.
 fn copy_errors(
     response: &mut AlterShareGroupOffsetsResponse,
     results: &InitializeShareGroupStateResponse,

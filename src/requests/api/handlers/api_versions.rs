@@ -36,7 +36,7 @@ const SOFTWARE_BYTES_MAX: usize = 512;
 /// of nodes.
 const EXCHANGE_BYTES_MAX: usize = 4 << 20;
 
-/// Starts an ApiVersions request. Vltava's nodes and tools add questions of their own to it, as
+/// Answers an ApiVersions request. Vltava's nodes and tools add questions of their own to it, as
 /// tagged fields.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let is_supported = ApiKey::ApiVersions.versions().contains(&call.version);
@@ -48,7 +48,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let error_code = ErrorCode::IllegalSaslState.code();
         let response = ApiVersionsResponse { error_code, ..Default::default() };
         let head = Head { version: if is_supported { call.version } else { 0 }, ..call.head() };
-        let answer = super::sasl::last(frame::<ApiVersionsRequest>(head, &response));
+        let answer = super::sasl::then_close(frame::<ApiVersionsRequest>(head, &response));
         return Ok(Box::pin(std::future::ready(answer)));
     }
 

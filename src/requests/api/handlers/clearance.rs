@@ -66,7 +66,7 @@ pub(super) struct ReaderMasks<'a> {
     /// fields.
     masks: BTreeMap<TopicId, Result<Option<Arc<Mask>>, ErrorCode>>,
     /// How many more bytes may be decompressed for this response.
-    unpacked_max: usize,
+    unpacked_left: usize,
 }
 
 impl<'a> ReaderMasks<'a> {
@@ -85,13 +85,13 @@ impl<'a> ReaderMasks<'a> {
             }
             previous = Some(id);
 
-            let is_needed =
-                !topic_masks.contains_key(&id) && !masks::is_open(&call.context.image.load(), id);
+            let is_needed = !topic_masks.contains_key(&id)
+                && !masks::has_no_masks(&call.context.image.load(), id);
             if is_needed {
                 topic_masks.insert(id, Box::pin(call.mask_for(permission, id)).await);
             }
         }
-        Self { call, masks: topic_masks, unpacked_max: UNPACKED_BYTES_MAX }
+        Self { call, masks: topic_masks, unpacked_left: UNPACKED_BYTES_MAX }
     }
 
     /// Masks the records in `read`, if their topic needs that for this reader.
@@ -102,7 +102,7 @@ impl<'a> ReaderMasks<'a> {
     /// # Errors
     /// The records cannot be masked now, or the response has reached its limit for decompression.
     /// `read` then has no records left.
-    pub(super) async fn clear<'r>(
+    pub(super) async fn mask<'r>(
         &mut self,
         id: TopicIdPartition,
         read: &'r mut Read,
@@ -119,7 +119,7 @@ impl<'a> ReaderMasks<'a> {
             Some(Ok(None)) => return Ok(Cleared(&*read)),
             Some(Ok(Some(mask))) => Ok(Arc::clone(mask)),
             Some(Err(code)) => Err(*code),
-            None if masks::is_open(&context.image.load(), id.topic_id) => {
+            None if masks::has_no_masks(&context.image.load(), id.topic_id) => {
                 return Ok(Cleared(&*read));
             }
             // The topic has got masked tags since the permissions were checked.
@@ -131,12 +131,12 @@ impl<'a> ReaderMasks<'a> {
         let slices = std::mem::take(&mut read.slices);
         let mask = mask?;
         // Masking decompresses records, and this response has used up its allowance for that.
-        if self.unpacked_max == 0 {
+        if self.unpacked_left == 0 {
             return Err(masks::WITHHELD);
         }
 
         let meter = self.call.meter.as_deref();
-        let bounds = Bounds { bytes_max, unpacked_max: self.unpacked_max, offsets_max };
+        let bounds = Bounds { bytes_max, unpacked_max: self.unpacked_left, offsets_max };
         let served = Box::pin(mask.apply(context, meter, id, slices, bounds)).await;
         // Masking needs the records' schemas. If the schema registry does not answer, remember the
         // error for the topic, or each of its other partitions would wait for the registry again.
@@ -145,7 +145,7 @@ impl<'a> ReaderMasks<'a> {
         }
         let served = served?;
 
-        self.unpacked_max = self.unpacked_max.saturating_sub(served.unpacked);
+        self.unpacked_left = self.unpacked_left.saturating_sub(served.unpacked);
         read.slices = vec![RecordsSlice::in_memory(served.batches)];
         Ok(Cleared(&*read))
     }
@@ -153,7 +153,7 @@ impl<'a> ReaderMasks<'a> {
 
 /// Masks the records of all partitions of a Fetch. `reads` are in the order of `wanted`. Followers
 /// get the records as they are stored.
-pub(super) async fn clear_all(
+pub(super) async fn mask_all(
     call: &Call,
     limits: &Limits,
     wanted: &[Wanted],
@@ -176,11 +176,12 @@ pub(super) async fn clear_all(
         let id = TopicIdPartition { topic_id: read.topic, partition: wanted.partition };
         let room = spare + read.bytes();
         let bytes_max = room.min(usize::try_from(wanted.max_bytes).unwrap_or(0));
-        match reader_masks.clear(id, read, bytes_max, usize::MAX).await {
+        let no_offset_limit = usize::MAX;
+        match reader_masks.mask(id, read, bytes_max, no_offset_limit).await {
             Ok(read) => spare = room.saturating_sub(read.bytes()),
             // The response has reached its limit for decompression. The partition is sent without
             // records and without an error, and the client asks for them again.
-            Err(masks::WITHHELD) if reader_masks.unpacked_max == 0 => {}
+            Err(masks::WITHHELD) if reader_masks.unpacked_left == 0 => {}
             Err(code) => {
                 *read =
                     Read { traffic: read.traffic.take(), ..Read::failed(wanted.partition, code) }

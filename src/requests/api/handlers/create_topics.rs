@@ -30,15 +30,16 @@ pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> Crea
 
     // Whether the caller may see the new topics' settings is checked after the creation. If a
     // policy server decides that and does not answer, the request ends, and it must not have
-    // created anything by then. So the server is asked now. The 1 is how often a topic is named.
-    let names = request.topics.iter().map(|topic| (topic.name.as_str(), 1));
+    // created anything by then. So the server is asked now.
+    let times_named = 1;
+    let names = request.topics.iter().map(|topic| (topic.name.as_str(), times_named));
     call.prefetch_decisions(&permissions::CREATE_TOPICS_CONFIGS, names).await;
 
     // Take out the topics that this node refuses: restores by `vltava undo` without the permission,
     // diskless topics that some broker cannot serve, and topics that break the operator's rules.
-    let refused_restores = undo::refuse_sources(&call, &mut request).await;
+    let refused_restores = undo::take_out_denied_restores(&call, &mut request).await;
     let refused_diskless = refuse_diskless(&call, &mut request).await;
-    let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
+    let refused_by_rules = topic_rules::take_out_refused_topics(&call.context, &mut request).await;
 
     let mut response = create(&call, request).await;
     response.topics.extend(refused_by_rules);

@@ -78,8 +78,9 @@ pub(crate) async fn create(
 ) -> CreateDelegationTokenResponse {
     let caller = call.session.principal().clone();
     let owner = owner(&request, &caller);
+    let default_timeout = None;
     let answer = match check_creation(&call, &request, &owner).await {
-        Ok(()) => forward::ask(&call, request, None).await,
+        Ok(()) => forward::ask(&call, request, default_timeout).await,
         Err(code) => Err(code),
     };
 
@@ -160,10 +161,10 @@ pub(crate) async fn describe(
     for token in image.delegation_tokens.values() {
         // As in Kafka, a user in `owners` also matches the tokens that it has requested or may
         // renew (`involves`).
-        let is_requested = owners
+        let has_wanted_owner = owners
             .as_ref()
             .is_none_or(|owners| owners.iter().any(|owner| involves(token, owner.as_str())));
-        if !is_requested {
+        if !has_wanted_owner {
             continue;
         }
         let may_see = involves(token, caller)

@@ -45,8 +45,8 @@ pub(crate) async fn handle(
     let ShareReply::DeleteOffsets { mut response, delete } = reply else {
         return Err(ErrorCode::UnknownServerError.into());
     };
-    if let Some(request) = delete {
-        response.responses.splice(..0, delete_offsets(&call.context, request).await);
+    if let Some(state_request) = delete {
+        response.responses.splice(..0, delete_offsets(&call.context, state_request).await);
     }
 
     if response.error_code == 0 {

@@ -43,7 +43,7 @@ pub(crate) async fn handle(
 
     let image = call.context.image();
     // Under an old metadata version controllers do not register, so the list would be empty.
-    // Vltava's own nodes and tools can do without it.
+    // Vltava's own nodes and tools can do without the list.
     if served == CONTROLLERS && lacks_controllers(&image) && !is_from_vltava(&call, &request) {
         let why =
             "bootstrap.controllers needs metadata.version 3.7-IV0 or later. Ask a broker instead.";

@@ -124,7 +124,7 @@ pub(super) fn summary_request(
 }
 
 /// Whether the partition's lag can be computed.
-fn has_lag(partition: &PartitionResult) -> bool {
+fn is_lag_known(partition: &PartitionResult) -> bool {
     partition.error_code == 0
         && partition.start_offset != NONE
         && partition.delivery_complete_count != -1
@@ -138,7 +138,7 @@ async fn answer(
 ) -> Vec<DescribeShareGroupOffsetsResponseTopic> {
     let mut with_lag = Vec::new();
     for topic in &summary.results {
-        let partitions = topic.partitions.iter().filter(|partition| has_lag(partition));
+        let partitions = topic.partitions.iter().filter(|partition| is_lag_known(partition));
         with_lag.extend(partitions.map(|partition| TopicIdPartition {
             topic_id: topic.topic_id,
             partition: partition.partition,
@@ -181,7 +181,7 @@ fn described(
 
     // The lag is -1 if it is unknown. If the partition's leader gave an error instead of its latest
     // offset, the partition gets that error.
-    let latest = if has_lag(partition) { latest } else { None };
+    let latest = if is_lag_known(partition) { latest } else { None };
     let lag = match latest {
         None => NONE,
         // Saturate, because an administrator can set the start offset to any number.

@@ -110,9 +110,9 @@ pub(in crate::api) fn session(
         // Nothing is muted here: the throttle time is in the response, and the client's broker
         // applies it.
         mute: Default::default(),
-        is_long: Default::default(),
+        blocks_next_request: Default::default(),
         long_response: Default::default(),
-        collected: Default::default(),
+        diskless_bytes: Default::default(),
         alive: Arc::default(),
         // A flag that is set if the inner request finds no active controller on this node.
         misdirected: Some(Arc::default()),

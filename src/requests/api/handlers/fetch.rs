@@ -63,26 +63,28 @@ const ROUTINE_MS: Millis = 100;
 /// fetch session, reads the partitions and builds the response.
 ///
 /// A Vltava follower can keep several fetches under way on one connection, which is called a
-/// stream. Each fetch is shown to the connection's stream as soon as it arrives.
+/// stream. The arrival of any fetch begins, continues or ends the stream of its connection.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
     if let Err(code) = isolation::is_read_committed(request.isolation_level) {
-        // Like any fetch that is not part of a stream, this one ends the connection's stream.
-        call.session.stream.note_arrival(&call, None, &mut Vec::new());
+        // The isolation level does not exist. Like any fetch that is not part of a stream, this one
+        // ends the connection's stream.
+        call.session.stream.end();
         let answer = refuse_all(&call, &request, code);
         return Ok(Box::pin(async move { answer }));
     }
 
     let limits = fetch_limits(&call, &request);
     let mut wanted = wanted_partitions(&call, &request);
-    // A request that continues a follower's stream only confirms positions, and leaves `wanted`
-    // empty.
-    let continues_stream = call.session.stream.note_arrival(&call, limits.follower, &mut wanted);
+    // A request that continues a stream names partitions only to confirm what the follower has
+    // written. The stream takes them out of `wanted`, so that they do not change the fetch session.
+    let continues_stream = call.session.stream.advance(&call, limits.follower, &mut wanted);
     let forgotten =
         if continues_stream { Vec::new() } else { forgotten_partitions(&call, &request) };
-    let session = session_request(&call, &request, &limits, continues_stream);
+    let session_request = session_request(&call, &request, &limits, continues_stream);
     // The metrics count the fetches of followers and of consumers separately.
-    call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
+    call.session.by_follower.store(session_request.from_follower, Ordering::Relaxed);
+    // A tool may ask why a partition has no records.
     let explains_gaps = gap::is_asked(&request);
     // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
     drop(request);
@@ -92,17 +94,16 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         if limits.streams() && !call.session.stream.is_intact() {
             return refuse(&call, fetch_stream::ENDED);
         }
-        // If there are many partitions, give the thread's other tasks a turn.
         pause_among(wanted.len() + forgotten.len()).await;
 
         let now = call.context.clock.monotonic();
         // The session's epoch changes before anything is read, so that a repeated request is detected.
         let sessions = &call.context.fetch_sessions;
         let connection = &call.session.alive;
-        let plan = sessions.begin(session, wanted, &forgotten, connection, now);
+        let plan = sessions.begin(session_request, wanted, &forgotten, connection, now);
         drop(forgotten);
         match plan {
-            Ok(mut plan) => serve(&call, &limits, session, &mut plan, explains_gaps).await,
+            Ok(mut plan) => serve(&call, &limits, session_request, &mut plan, explains_gaps).await,
             Err(code) => {
                 call.session.stream.break_off();
                 refuse(&call, code)
@@ -120,7 +121,6 @@ async fn serve(
     plan: &mut Plan,
     explains_gaps: bool,
 ) -> Answer {
-    // `pause_among` gives the thread's other tasks a turn if there are many partitions.
     pause_among(plan.wanted.len()).await;
     if limits.follower.is_none()
         && let Some(throttle_ms) = throttle_if_over_quota(call)
@@ -130,7 +130,7 @@ async fn serve(
 
     let reads = fetch_rounds::gather(call, plan, limits).await;
     // Mask the fields that this reader may not see.
-    let mut reads = clearance::clear_all(call, limits, &plan.wanted, reads).await;
+    let mut reads = clearance::mask_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {
         reads.explain_gaps(&plan.wanted);
     }
@@ -253,13 +253,13 @@ fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
     frame::<FetchRequest>(call.head(), &response)
 }
 
-/// Collects what the fetch session needs to know of a request. `is_ahead` tells that the request
-/// continues a stream, in which a follower has several fetches under way.
+/// Collects what the fetch session needs to know of a request. In a stream, a follower has several
+/// fetches under way.
 fn session_request(
     call: &Call,
     request: &FetchRequest,
     limits: &Limits,
-    is_ahead: bool,
+    continues_stream: bool,
 ) -> SessionRequest {
     // Before version 7 there are no sessions, and these two numbers mean a fetch without one.
     let (id, epoch) =
@@ -270,7 +270,7 @@ fn session_request(
         epoch,
         uses_ids: call.version >= 13,
         from_follower: limits.follower.is_some(),
-        is_ahead,
+        continues_stream,
         read_committed: limits.read_committed,
         // The interval at which idle partitions are read all the same. Each read reports the
         // follower to the leader, and a follower counts as caught up only as of its last report. So

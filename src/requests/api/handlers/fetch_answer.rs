@@ -68,7 +68,8 @@ fn fill_in_leaders(call: &Call, partitions: &mut [(&Wanted, &mut Read)]) -> Vec<
     for (wanted, read) in partitions {
         // Only a partition whose error refers the client to the leader has this field.
         let Some(leader) = read.leader() else { continue };
-        // This node has no replica of the partition, so only the metadata says who leads it.
+        // Without an epoch, this node has no replica of the partition, and only the metadata says
+        // who leads it.
         if leader.leader_epoch == NONE
             && let TopicRef::Id(topic_id) = wanted.topic
             && let Some(partition) = image.topics.partition_by_id(topic_id, wanted.partition)
@@ -110,7 +111,7 @@ async fn encode(
 
     // Partitions of the same topic in a row share its header.
     rope.count(partitions.chunk_by(|(left, _), (right, _)| left.topic == right.topic).count());
-    let count = partitions.len();
+    let partition_count = partitions.len();
     for topic_partitions in
         partitions.chunk_by_mut(|(left, _), (right, _)| left.topic == right.topic)
     {
@@ -118,7 +119,7 @@ async fn encode(
         write_topic(&mut rope, &first.topic)?;
         rope.count(topic_partitions.len());
         for (_, read) in topic_partitions {
-            pause_among(count).await;
+            pause_among(partition_count).await;
             write_partition(&mut rope, read)?;
         }
         rope.no_tags();
@@ -144,20 +145,14 @@ fn write_topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
 }
 
 /// Writes one partition of the response, and takes its records out of `read`.
-///
-/// The generated codec writes the partition with empty records, which are then replaced by the real
-/// length and the records. That works because the records are the last field. Only the number of
-/// tagged fields follows, and `data` has none of those if there are records.
 fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> {
     // Vltava's own tagged fields, which only followers get: the position after these records in a
     // stream of fetches, the offset from which the leader has all tombstones and markers, and what
     // the leader has removed from its log.
     let removals = read.removals.as_ref().map(|removals| (tag::REMOVALS, removals.encode()));
-    let tags = [
-        read.sent.map(|sent| (tag::STREAM, sent.encode())),
-        read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec())),
-        removals,
-    ];
+    let stream_position = read.sent.map(|sent| (tag::STREAM, sent.encode()));
+    let complete_from =
+        read.complete_from.map(|offset| (tag::COMPLETE_FROM, offset.to_be_bytes().to_vec()));
 
     let Read { data, slices, .. } = read;
     // Records that are copied into the response are read now, before their length is written, so
@@ -166,38 +161,54 @@ fn write_partition(rope: &mut Rope, read: &mut Read) -> Result<(), EncodeError> 
         tracing::error!(partition = data.partition_index, %error, "records cannot be read");
         *data = unreadable(data);
     }
-
     data.records = Some(Bytes::new());
+    adapt_to_version(data, rope.version);
+
+    // Without records, the generated codec writes everything, and only the removals are sent.
+    if slices.is_empty() {
+        if let Some((tag, bytes)) = &removals
+            && rope.flexible
+        {
+            data.unknown_tags.push(*tag, bytes);
+        }
+        return data.write(&mut rope.writer, rope.version);
+    }
+
+    write_fields_before_records(rope, data)?;
+    rope.records(std::mem::take(slices));
+    if rope.flexible {
+        write_tags(rope, &[stream_position, complete_from, removals])?;
+    }
+    Ok(())
+}
+
+/// Replaces what a client with this `version` of Fetch does not know.
+fn adapt_to_version(data: &mut PartitionData, version: i16) {
     // Clients up to Fetch v5 do not know KAFKA_STORAGE_ERROR, and would give up.
-    if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
+    if version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
         data.error_code = ErrorCode::NotLeaderOrFollower.code();
     }
-    if rope.version < 12 {
+    // The response has the current leader only from v12 on.
+    if version < 12 {
         data.current_leader = LeaderIdAndEpoch::default();
     }
-    // Without records, only the last of `tags` is sent: what was removed from the leader's log.
-    // The codec can write that one.
-    if let [.., Some((tag, removals))] = &tags
-        && slices.is_empty()
-        && rope.flexible
-    {
-        data.unknown_tags.push(*tag, removals);
-    }
-    data.write(&mut rope.writer, rope.version)?;
-    if slices.is_empty() {
-        return Ok(());
-    }
+}
 
-    // Cut off the empty records: a compact length and the number of tags, one byte each, or four
-    // bytes of length.
+/// Writes `data` up to its records, which are its last field. `data` must have empty records and no
+/// tagged fields.
+///
+/// The generated codec can only write all of `data`, so the end of its output is cut off.
+fn write_fields_before_records(rope: &mut Rope, data: &PartitionData) -> Result<(), EncodeError> {
+    data.write(&mut rope.writer, rope.version)?;
+    // A compact length and the number of tags, one byte each, or four bytes of length.
     let empty_records_bytes = if rope.flexible { 2 } else { 4 };
     let written = rope.writer.len();
     rope.writer.buffer().truncate(written - empty_records_bytes);
-    rope.records(std::mem::take(slices));
-    if !rope.flexible {
-        return Ok(());
-    }
+    Ok(())
+}
 
+/// Writes those of the tagged fields that are present, after their number.
+fn write_tags(rope: &mut Rope, tags: &[Option<(u32, Vec<u8>)>]) -> Result<(), EncodeError> {
     rope.writer.tag_count(tags.iter().flatten().count())?;
     for (tag, bytes) in tags.iter().flatten() {
         rope.writer.tagged(*tag, |writer| {
@@ -252,7 +263,7 @@ mod tests {
     use super::*;
     use crate::api::answer::Part;
     use crate::api::frame;
-    use crate::api::rope::COPY_BYTES_MAX;
+    use crate::api::rope::SLICE_COPY_BYTES_MAX;
     use vltava_log::files::{File, Files, disk::Disk};
     use vltava_log::view::RecordsSlice;
     use vltava_protocol::types::Uuid;
@@ -298,7 +309,10 @@ mod tests {
             1 => (data, vec![(10, 500)]),
             // Two segments, of which one is sent from its file.
             2 => (data, vec![(0, 60_000), (70_000, 90)]),
-            3 => (data, vec![(3, COPY_BYTES_MAX + 1), (100_000, COPY_BYTES_MAX), (9, 100_000)]),
+            3 => (
+                data,
+                vec![(3, SLICE_COPY_BYTES_MAX + 1), (100_000, SLICE_COPY_BYTES_MAX), (9, 100_000)],
+            ),
             _ if version >= 12 => {
                 let diverging_epoch =
                     EpochEndOffset { epoch: 3, end_offset: 9, ..Default::default() };

@@ -31,9 +31,9 @@ pub(in crate::api) struct Loader<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// There is no load for this offset, and the records may be in the page cache.
-    Needless,
+    NotStarted,
     /// There is no load for this offset, but the last load showed that the following records are not cached.
-    Needed,
+    KnownUncached,
     /// The load for this offset is under way.
     Running,
     /// The load for this offset has ended.
@@ -42,11 +42,36 @@ enum State {
 
 impl Loader<'_> {
     fn state(&self, from: Offset) -> State {
-        let Some(load) = self.load.as_deref() else { return State::Needless };
+        let Some(load) = self.load.as_deref() else { return State::NotStarted };
         if load.from == from {
             return if load.ended.get().is_some() { State::Ended } else { State::Running };
         }
-        if load.ended.get() == Some(&true) { State::Needed } else { State::Needless }
+        if load.ended.get() == Some(&true) { State::KnownUncached } else { State::NotStarted }
+    }
+
+    /// Opens the replica's log in the background. An error is ignored: [`open`] finds it again.
+    fn start_opening(&mut self, replica: Arc<Replica>) {
+        self.start(OPENING, async move {
+            drop(replica.device().unless_stuck(replica.view()).await);
+            // Opening reads no records, so none are known to be uncached.
+            false
+        });
+    }
+
+    /// Brings the records of `range` into the page cache in the background, for a later read.
+    fn start_caching(&mut self, replica: Arc<Replica>, range: ReadRange, is_known_uncached: bool) {
+        self.start(range.from, async move {
+            if is_known_uncached {
+                // For a reader that stays in old records, the kernel only has to read ahead.
+                replica.prefetch(range).await.unwrap_or(false)
+            } else {
+                let copy_max = 0;
+                replica
+                    .load(range, copy_max)
+                    .await
+                    .is_ok_and(|(_, more_is_uncached)| more_is_uncached)
+            }
+        });
     }
 
     /// Runs `work` in a task of its own, as the load for the offset `from`. `work` returns whether
@@ -82,15 +107,8 @@ pub(super) async fn open(
         // Loads are identified by their offset. `OPENING` stands for the load that opens the log.
         match loader.state(OPENING) {
             State::Running => return Ok(None),
-            // No such load has been started yet.
-            State::Needless | State::Needed => {
-                let replica = replica.clone();
-                loader.start(OPENING, async move {
-                    // An error is found again below, at a later call. The result `false` means
-                    // that no records are known to be missing from the page cache.
-                    drop(replica.device().unless_stuck(replica.view()).await);
-                    false
-                });
+            State::NotStarted | State::KnownUncached => {
+                loader.start_opening(replica.clone());
                 return Ok(None);
             }
             // The load has ended, but the log is still not open. Open it here, to get the error.
@@ -116,38 +134,27 @@ pub(super) async fn read(
         // No batch fits into the response, so the range is made empty.
         range.up_to = range.up_to.min(range.from);
     }
-    // The state of the background load for this offset. `Needed` means that there is none yet, and
-    // that the previous load found the following records missing from the page cache.
+
     let state = match &loader {
-        Some(loader) if range.from < range.up_to => Some(loader.state(range.from)),
-        _ => None,
+        Some(loader) if range.from < range.up_to => loader.state(range.from),
+        _ => State::NotStarted,
     };
-    if state == Some(State::Running) {
-        return Ok(None);
-    }
-
-    // Skip the cache if the records are known not to be there. Even probing for uncached pages
-    // makes the kernel start to read them, on this thread.
-    if state != Some(State::Needed)
-        && let Some(found) = view.read_cached(range, copy_max)
-    {
-        return found.map(Some);
-    }
-
-    // Start a background load, unless one has been tried. It only fills the page cache for a later
-    // read, and returns whether the records after `range` are uncached too.
-    if let Some(mut loader) = loader
-        && state != Some(State::Ended)
-    {
-        let replica = replica.clone();
-        loader.start(range.from, async move {
-            if state == Some(State::Needed) {
-                // For a reader that stays in old records, the kernel only has to read ahead.
-                replica.prefetch(range).await.unwrap_or(false)
-            } else {
-                replica.load(range, 0).await.is_ok_and(|(_, more_is_uncached)| more_is_uncached)
+    match state {
+        State::Running => return Ok(None),
+        // Even probing for uncached pages makes the kernel start to read them, on this thread.
+        State::KnownUncached => {}
+        State::NotStarted | State::Ended => {
+            if let Some(found) = view.read_cached(range, copy_max) {
+                return found.map(Some);
             }
-        });
+        }
+    }
+
+    // The records are not in the page cache. A background load is tried only once.
+    if let Some(mut loader) = loader
+        && state != State::Ended
+    {
+        loader.start_caching(replica.clone(), range, state == State::KnownUncached);
         return Ok(None);
     }
 

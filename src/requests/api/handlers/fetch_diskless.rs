@@ -33,50 +33,39 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// the space left in the response (`room`) allows. It also corrects `counted_bytes`, which is what
 /// the partition counts towards the fetch's `min_bytes`.
 ///
-/// If the first object is still being downloaded, the result has no records, and `download` is set
-/// to a channel that signals the end of downloads.
+/// If the first object is still being downloaded, the result has no records, and comes with a
+/// channel that signals the end of downloads.
 pub(super) fn resolve(
     call: &Call,
     replica: &Arc<Replica>,
     wanted: &Wanted,
     room: Room,
     mut read: Read,
-    download: &mut Option<watch::Receiver<()>>,
-) -> Read {
+) -> (Read, Option<watch::Receiver<()>>) {
     let mut references = Vec::new();
     for slice in &std::mem::take(&mut read.slices) {
         if slice.read_into(&mut references).is_err() {
-            return failed(read, ErrorCode::KafkaStorageError);
+            return (failed(read, ErrorCode::KafkaStorageError), None);
         }
     }
     let Some(diskless) = call.context.partitions.diskless() else {
-        return failed(read, ErrorCode::KafkaStorageError);
+        return (failed(read, ErrorCode::KafkaStorageError), None);
     };
 
     let limit = usize::try_from(wanted.max_bytes).unwrap_or(0);
     // Subscribe before looking into the cache, so that no download ends unnoticed.
     let downloads = diskless.downloads();
-    match diskless.resolve_cached(&references, (limit.min(room.left), room.min_one)) {
-        Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
-            // Either the first object is still loading, or the response has no room. In the second
-            // case the partition counts as full. Clearing `end` keeps new records in the partition
-            // from waking the waiting fetch, which could not send them.
-            read.end = None;
-            read.is_behind = false;
-            read.counted_bytes = if is_loading { 0 } else { limit };
-            if is_loading {
-                read.source = Source::Remote;
-                // Try again after a pause: the cache may get free space without a download ending.
-                read.withheld_until = Some(Instant::now() + PAUSE);
-                *download = Some(downloads);
-            }
-            read
+    let read = match diskless.resolve_cached(&references, (limit.min(room.left), room.min_one)) {
+        Ok(Resolved { batches, is_loading: true, .. }) if batches.is_empty() => {
+            return (awaiting_download(read), Some(downloads));
         }
+        // The response has no room, so the partition counts as full.
+        Ok(Resolved { batches, .. }) if batches.is_empty() => without_batches(read, limit),
         Ok(Resolved { batches, is_cut, .. }) => {
-            // The partition has reached its limit if batches were left out here, or references in
-            // the read of the log, which then counted more bytes than it returned. A full partition
-            // counts as its whole limit, because waiting would not bring more.
-            let is_full = is_cut || read.counted_bytes > references.len();
+            // A partition that has reached a limit counts as full, because waiting would not bring
+            // more. The read of the references follows the same rule.
+            let references_were_cut = read.counted_bytes > references.len();
+            let is_full = is_cut || references_were_cut;
             read.counted_bytes = if is_full { batches.len().max(limit) } else { batches.len() };
             read.slices = vec![RecordsSlice::in_memory(batches.into())];
             read
@@ -84,7 +73,7 @@ pub(super) fn resolve(
         // The objects cannot be read, but tiered storage has a copy of the same records, so the
         // caller reads that. This happens after a crash, when a log may again have a local segment
         // whose shared objects are deleted.
-        Err(_) if is_copied(replica, wanted) => {
+        Err(_) if is_in_tiered_storage(replica, wanted) => {
             read.source = Source::Remote;
             read.counted_bytes = 0;
             read.is_behind = false;
@@ -92,11 +81,30 @@ pub(super) fn resolve(
         }
         Err(StoreError::Damaged(_)) => failed(read, ErrorCode::CorruptMessage),
         Err(_) => failed(read, ErrorCode::KafkaStorageError),
-    }
+    };
+    (read, None)
+}
+
+/// Completes a read that can send no batch yet.
+fn without_batches(mut read: Read, counted_bytes: usize) -> Read {
+    // New records in the partition must not wake the waiting fetch, which could not send them.
+    read.visible_end = None;
+    read.is_behind = false;
+    read.counted_bytes = counted_bytes;
+    read
+}
+
+/// Completes a read whose first object is being downloaded. It waits like a read of remote storage.
+fn awaiting_download(read: Read) -> Read {
+    let mut read = without_batches(read, 0);
+    read.source = Source::Remote;
+    // Try again after a pause: the cache may get free space without a download ending.
+    read.withheld_until = Some(Instant::now() + PAUSE);
+    read
 }
 
 /// Whether the offset to fetch has been copied to a remote segment.
-fn is_copied(replica: &Replica, wanted: &Wanted) -> bool {
+fn is_in_tiered_storage(replica: &Replica, wanted: &Wanted) -> bool {
     let highest = replica.open_view().and_then(|view| view.highest_remote_offset());
     highest.is_some_and(|highest| wanted.fetch_offset <= highest)
 }

@@ -27,7 +27,7 @@ use super::fetch_nearby;
 use super::fetch_remote::Source;
 use crate::api::context::Call;
 use crate::api::fetch_session::{Outcome, Wanted};
-use crate::api::rope::{COPIED_BYTES_MAX, COPY_BYTES_MAX};
+use crate::api::rope::{RESPONSE_COPY_BYTES_MAX, SLICE_COPY_BYTES_MAX};
 use vltava_log::files::page_cache::cached_only;
 use vltava_log::removals::Removals;
 use vltava_log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decrypt};
@@ -129,7 +129,7 @@ pub(in crate::api) struct Read {
     pub(super) leader_epoch: LeaderEpoch,
     /// The end of the visible records that this read saw. Only records beyond it are new, even if
     /// the limits left some out. `None` if there is nothing to wait for.
-    pub(super) end: Option<Offset>,
+    pub(super) visible_end: Option<Offset>,
     /// Whether the partition must be read again.
     pub(super) remainder: Remainder,
     /// The time until which a quota withholds the records.
@@ -172,7 +172,7 @@ impl Read {
             is_behind: false,
             gap_end: NONE.into(),
             leader_epoch: NONE,
-            end: None,
+            visible_end: None,
             remainder: Remainder::Unknown,
             withheld_until: None,
             traffic: None,
@@ -261,7 +261,7 @@ impl Read {
     /// The leader's epoch and the end of its log at the time of a follower's read; none after an error or if the logs
     /// have diverged.
     pub(in crate::api) fn leader_end(&self) -> Option<(LeaderEpoch, Offset)> {
-        self.end.map(|end| (self.leader_epoch, end))
+        self.visible_end.map(|end| (self.leader_epoch, end))
     }
 
     /// Whether the response must be sent without further waiting.
@@ -431,15 +431,7 @@ async fn try_read(
         return Ok(());
     };
 
-    // The offsets go into the response even if there are no records.
-    read.data.high_watermark = match limits.follower {
-        // If the log ends with a gap in its offsets, a follower in that gap is not told a high
-        // watermark beyond its own end.
-        Some(_) => view.high_watermark_for_follower(from),
-        None => view.high_watermark(),
-    };
-    read.data.last_stable_offset = view.last_stable_offset();
-    read.data.log_start_offset = view.log_start_offset();
+    fill_in_offsets(read, &view, from, limits);
     read.traffic = Some(replica.traffic().clone());
     if let Some(diverging) = find_divergence(wanted, &view)? {
         read.data.diverging_epoch = diverging;
@@ -450,9 +442,10 @@ async fn try_read(
     let up_to = view.offset(limits.watch());
     read.data.aborted_transactions = limits.read_committed.then(Vec::new);
     read.leader_epoch = leader_epoch;
-    read.end = Some(up_to);
+    read.visible_end = Some(up_to);
     // A shortcut for a reader at the end of the log, which is frequent: each response with records
-    // is followed by such a request. A follower's stream needs `read.sent`, which is set below.
+    // is followed by such a request. A follower's stream cannot take it, because its position is
+    // only noted after a real read.
     if from == up_to && from == view.log_end_offset() && !limits.streams() {
         read.remainder = Remainder::Nothing;
         read.next_offset = from;
@@ -464,7 +457,7 @@ async fn try_read(
     let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
     // Small slices are copied, but only at the start of a response, which bounds its memory.
     let response_bytes = limits.max_bytes - room.left;
-    let copy_max = if response_bytes < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
+    let copy_max = if response_bytes < RESPONSE_COPY_BYTES_MAX { SLICE_COPY_BYTES_MAX } else { 0 };
     // Try the latest batches that the log has in memory, and then the segment files.
     let recent = if room.from_memory && copy_max > 0 { view.read_recent(range) } else { None };
     let found = match recent {
@@ -483,9 +476,44 @@ async fn try_read(
         read.data.aborted_transactions = Some(list_aborted(replica, &found, from).await?);
     }
 
+    note_progress(read, &view, &found, range, wanted);
+    // In a stream, the next read goes on after these records without waiting for the follower.
+    read.sent = limits.streams().then(|| stream_position(&view, found.next_offset));
+    // Compaction leaves gaps in the offsets. A follower is told how far the log is compacted.
+    if let Some(follower) = limits.follower
+        && !found.is_empty()
+    {
+        follower.explain_gaps(replica, from, found.compacted_to, read);
+    }
+    read.slices = found.slices;
+    Ok(())
+}
+
+/// Puts the log's offsets into the response, which has them even if there are no records. `from` is
+/// the fetch offset.
+fn fill_in_offsets(read: &mut Read, view: &PartitionView, from: Offset, limits: &Limits) {
+    read.data.high_watermark = match limits.follower {
+        // If the log ends with a gap in its offsets, a follower in that gap is not told a high
+        // watermark beyond its own end.
+        Some(_) => view.high_watermark_for_follower(from),
+        None => view.high_watermark(),
+    };
+    read.data.last_stable_offset = view.last_stable_offset();
+    read.data.log_start_offset = view.log_start_offset();
+}
+
+/// Notes in `read` how much of `range` the records in `found` cover. From that the fetch decides
+/// whether to wait, and whether to read the partition again.
+fn note_progress(
+    read: &mut Read,
+    view: &PartitionView,
+    found: &FetchData,
+    range: ReadRange,
+    wanted: &Wanted,
+) {
     // `counted_bytes` is what the partition counts towards `min_bytes`. If a limit has cut off its
     // records, it counts as full: waiting would not bring more.
-    let is_cut = found.next_offset < up_to;
+    let is_cut = found.next_offset < range.up_to;
     read.counted_bytes = if is_cut {
         found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0))
     } else {
@@ -495,24 +523,13 @@ async fn try_read(
     // The reader is behind if later segments exist, so that its next fetch will find more at once.
     read.is_behind = is_cut
         && !found.slices.is_empty()
-        && view.segments().last().is_some_and(|active| active.base_offset() > from);
+        && view.segments().last().is_some_and(|active| active.base_offset() > range.from);
     // A partition with nothing left is not read again until it changes.
     read.remainder =
         if found.is_empty() && !is_cut { Remainder::Nothing } else { Remainder::Unknown };
-    // If there is no record, the offsets from `from` to `gap_end` are known to have none.
+    // If there is no record, the offsets up to `gap_end` are known to have none.
     read.gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
-    // In a stream, the next read goes on after these records without waiting for the follower.
-    read.sent = limits.streams().then(|| stream_position(&view, found.next_offset));
     read.next_offset = found.next_offset;
-
-    // Compaction leaves gaps in the offsets. A follower is told how far the log is compacted.
-    if let Some(follower) = limits.follower
-        && !found.is_empty()
-    {
-        follower.explain_gaps(replica, from, found.compacted_to, read);
-    }
-    read.slices = found.slices;
-    Ok(())
 }
 
 /// The most bytes that one partition may add to the response.
@@ -543,7 +560,8 @@ fn stream_position(view: &PartitionView, end: Offset) -> Sent {
 /// Completes the result for a partition whose local log cannot give the records at `from`.
 ///
 /// If the records have moved to remote storage, or are damaged and may have a copy there, that is
-/// noted in `read.source` for `fetch_remote`, and is no error. Other errors are returned.
+/// noted in `read.source` for `fetch_remote`, and is no error. A follower does not read remote
+/// records, and gets its error in `read`, beside the log's offsets. Other errors are returned.
 fn handle_read_error(
     read: &mut Read,
     replica: &Replica,
@@ -552,22 +570,28 @@ fn handle_read_error(
     error: Error,
 ) -> Result<(), ErrorCode> {
     read.leader_epoch = NONE;
-    read.source = match error.code() {
-        // A follower does not read remote records. It gets this error, with the offsets that are in
-        // `read` already.
+    match error.code() {
         code @ ErrorCode::OffsetMovedToTieredStorage if limits.follower.is_some() => {
-            read.data.error_code = code.code();
-            read.data.aborted_transactions = PartitionData::default().aborted_transactions;
-            read.end = None;
-            read.traffic = None;
-            Source::Local
+            refuse_but_keep_offsets(read, code);
         }
-        ErrorCode::OffsetMovedToTieredStorage => Source::Remote,
-        ErrorCode::CorruptMessage if replica.is_tiered() => Source::Damaged(Box::new(error)),
+        ErrorCode::OffsetMovedToTieredStorage => read.source = Source::Remote,
+        ErrorCode::CorruptMessage if replica.is_tiered() => {
+            read.source = Source::Damaged(Box::new(error))
+        }
         ErrorCode::CorruptMessage => return Err(replica.report_damage(from, &error)),
         _ => return Err(log_error(replica, &error)),
-    };
+    }
     Ok(())
+}
+
+/// Makes `read` a result like [`Read::failed`], but with the log's offsets that it has already.
+fn refuse_but_keep_offsets(read: &mut Read, code: ErrorCode) {
+    read.data.error_code = code.code();
+    read.data.aborted_transactions = PartitionData::default().aborted_transactions;
+    // There is nothing to wait for, nothing to count in the metrics, and no remote read to start.
+    read.visible_end = None;
+    read.traffic = None;
+    read.source = Source::Local;
 }
 
 /// The aborted transactions among the records that were found from the offset `from` on.

@@ -114,7 +114,8 @@ impl RemoteReads {
     }
 
     /// Completes the local `read` of a partition whose records are elsewhere: in the shared objects
-    /// of a diskless topic, or in remote segments. Returns any other read unchanged.
+    /// of a diskless topic, or in remote segments. Returns any other read unchanged. For a damaged
+    /// local segment it starts a repair from remote storage.
     ///
     /// It never waits. If the records have not arrived yet, the result has none, and a later pass
     /// gets them.
@@ -134,9 +135,13 @@ impl RemoteReads {
             return read;
         }
 
-        // `read.end` is the end of the records that this reader may see. Clearing it keeps new
-        // local records in this partition from waking the fetch, which waits for older ones.
-        let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
+        // Take the end of the visible records out of `read`. The fetch waits for old records, so new
+        // records in this partition must not wake it.
+        let view = replica.open_view();
+        let visible_end = read.visible_end.take();
+        let Some(view) = view else { return read };
+        let Some(up_to) = visible_end else { return read };
+
         let context = &call.context;
         let from = wanted.fetch_offset;
         let remote = Remote::new(&context.partitions, replica, &view);
@@ -155,16 +160,16 @@ impl RemoteReads {
         if from >= up_to {
             return read;
         }
+        let remote = match remote {
+            Ok(remote) => remote,
+            Err(code) => return failed(read, code),
+        };
 
         // One partition gets at most half of the remote bytes that a response may have.
         let max_bytes =
             usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes).min(BYTES_MAX / 2);
-        // Start a remote read of this range, or take its result if it has ended.
-        let order = Order { from, up_to, max_bytes, read_committed: limits.read_committed };
-        match remote {
-            Ok(remote) => waiting.take(call, remote, replica.id, order, room, read),
-            Err(code) => failed(read, code),
-        }
+        let range = Order { from, up_to, max_bytes, read_committed: limits.read_committed };
+        waiting.start_or_collect(call, remote, replica.id, range, room, read)
     }
 
     /// Replaces the diskless references in `read` by their batches, and remembers if a download
@@ -178,15 +183,8 @@ impl RemoteReads {
         read: Read,
     ) -> Read {
         let left = room.left.min(RESOLVED_BYTES_MAX.saturating_sub(self.resolved_bytes));
-        let mut download = None;
-        let read = fetch_diskless::resolve(
-            call,
-            replica,
-            wanted,
-            Room { left, ..room },
-            read,
-            &mut download,
-        );
+        let (read, download) =
+            fetch_diskless::resolve(call, replica, wanted, Room { left, ..room }, read);
         self.resolved_bytes += read.bytes();
 
         if download.is_some() {
@@ -287,60 +285,63 @@ impl Waiting {
             .map(|tracked| &tracked.read)
     }
 
-    /// Returns `read` with the result of the partition's remote read, if that has ended. `order`
-    /// describes the range to read from remote storage.
+    /// Returns the `partition` of the response with the records of `range` from remote storage, if
+    /// their remote read has ended. `room` is the space left in the response.
     ///
     /// The remote read may have been started by this request or by an earlier one. If there is
     /// none, it is started here, provided that the response has room for more.
-    fn take(
+    fn start_or_collect(
         &mut self,
         call: &Call,
         remote: Remote,
         id: TopicIdPartition,
-        order: Order,
+        range: Order,
         room: Room,
-        mut read: Read,
+        mut partition: Read,
     ) -> Read {
         let readers = &call.context.readers;
-        let key = (id, order.from);
+        let key = (id, range.from);
         // `self.bytes` are the remote bytes that this read pass has taken or is waiting for.
-        let left = room.left.min(BYTES_MAX.saturating_sub(self.bytes));
+        let bytes_left = room.left.min(BYTES_MAX.saturating_sub(self.bytes));
+        // The first batch of a response is sent whatever its size.
+        let may_exceed_limit = self.bytes == 0 && room.min_one;
 
-        let tracked = self.reads.remove(&key).map(|tracked| tracked.read);
-        let started = match tracked.or_else(|| readers.started(&remote, &order)) {
-            Some(started) => started,
-            // The response is full, and already has the one batch that may exceed its limit.
-            None if left == 0 && (self.bytes > 0 || !room.min_one) => return read,
-            None => match readers.start(remote, order) {
-                Ok(started) => started,
+        let of_this_request = self.reads.remove(&key).map(|tracked| tracked.read);
+        let existing = of_this_request.or_else(|| readers.started(&remote, &range));
+        let remote_read = match existing {
+            Some(remote_read) => remote_read,
+            None if bytes_left == 0 && !may_exceed_limit => return partition,
+            None => match readers.start(remote, range) {
+                Ok(remote_read) => remote_read,
                 // No remote read may start now. A later pass tries again after the pause.
                 Err(pause_ms) => {
                     let pause = Duration::from_millis(pause_ms.clamp(1, 1_000).unsigned_abs());
-                    read.withheld_until = Some(Instant::now() + pause);
-                    return read;
+                    partition.withheld_until = Some(Instant::now() + pause);
+                    return partition;
                 }
             },
         };
 
-        let status = match started.result() {
+        let status = match remote_read.result() {
             None => {
                 // Reserve the most that the read may bring.
-                self.bytes += order.max_bytes;
+                self.bytes += range.max_bytes;
                 ReadStatus::Awaited
             }
             Some(Ok(records)) => {
                 // Records that do not fit into this response are left for a later request.
-                let is_taken = fill(&mut read, &records, &order, Room { left, ..room });
-                self.bytes += read.bytes();
+                let is_taken =
+                    fill(&mut partition, &records, &range, Room { left: bytes_left, ..room });
+                self.bytes += partition.bytes();
                 if is_taken { ReadStatus::Taken } else { ReadStatus::Left }
             }
             Some(Err(code)) => {
-                read = failed(read, code);
+                partition = failed(partition, code);
                 ReadStatus::Taken
             }
         };
-        self.reads.insert(key, TrackedRead { read: started, status: Some(status) });
-        read
+        self.reads.insert(key, TrackedRead { read: remote_read, status: Some(status) });
+        partition
     }
 }
 

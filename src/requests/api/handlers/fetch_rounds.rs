@@ -40,20 +40,27 @@ struct Rounds<'a> {
     is_incremental: bool,
     remote: RemoteReads,
     /// Whether the first round has not ended yet.
-    is_first: bool,
+    is_first_round: bool,
     /// The results so far, in the plan's order.
     reads: Vec<Read>,
     /// For each partition in the fetch plan, the state of its permission check and follower report.
-    steps: SmallVec<[Steps; 16]>,
+    checks: SmallVec<[Checks; 16]>,
 }
 
 /// The steps that are done only once per request for a partition.
 #[derive(Clone, Copy, Default)]
-struct Steps {
+struct Checks {
     /// The error if the client may not read the partition.
     refusal: Option<ErrorCode>,
     /// The follower's position has been reported to the leader. It cannot change while the request waits.
     has_reported: bool,
+}
+
+/// Makes a fetch wait `throttle_ms` for the records that the replication quota has kept out of `read`.
+fn withhold(read: &mut Read, throttle_ms: Millis) {
+    // A read that was cut off counts as full, which would end the wait at once.
+    read.counted_bytes = 0;
+    read.withheld_until = Some(Instant::now() + Duration::from_millis(throttle_ms.unsigned_abs()));
 }
 
 /// Reads the partitions, and decrypts the records that need it. Waits while there is too little and time is left.
@@ -65,9 +72,9 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
         news: plan.news.clone(),
         is_incremental: plan.is_incremental(),
         remote: RemoteReads::default(),
-        is_first: true,
+        is_first_round: true,
         reads: Vec::with_capacity(plan.wanted.len().max(4)),
-        steps: SmallVec::new(),
+        checks: SmallVec::new(),
     };
     let begun = Instant::now();
     let mut has_waited = false;
@@ -105,8 +112,8 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
 }
 
 impl Rounds<'_> {
-    /// Returns when the fetch reads its partitions again if nothing wakes it earlier, or `None` if
-    /// the response is due now. `begun` is the start of the fetch.
+    /// Returns the time at which the fetch reads its partitions again if nothing wakes it earlier,
+    /// or `None` if the response is due now. `begun` is the start of the fetch.
     fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
         let reads = &self.reads;
         let limits = self.limits;
@@ -135,24 +142,34 @@ impl Rounds<'_> {
         Some(reads.iter().filter_map(|read| read.withheld_until).fold(end, Instant::min))
     }
 
-    /// Reads the partitions of `plan` once, in order, and leaves the results in `self.reads`.
-    async fn read_round(&mut self, plan: &mut Plan, now: Millis) {
-        // Check the permissions of the partitions that have joined the plan since the last round.
-        // `steps` has an entry for each partition that was checked before.
-        let unchecked = &plan.wanted[self.steps.len()..];
-        if !unchecked.is_empty() {
-            let refusals =
-                check_permissions(self.call, unchecked, self.limits.follower.is_some()).await;
-            // Without an authorizer, the list of refusals is empty.
-            self.steps.extend((0..unchecked.len()).map(|index| Steps {
-                refusal: refusals.get(index).copied().flatten(),
-                has_reported: false,
-            }));
+    /// Checks the permissions of the partitions that have joined `plan` since the last round, and
+    /// appends the results to `self.checks`.
+    async fn check_new_partitions(&mut self, plan: &Plan) {
+        let unchecked = &plan.wanted[self.checks.len()..];
+        if unchecked.is_empty() {
+            return;
         }
+
+        let refusals =
+            check_permissions(self.call, unchecked, self.limits.follower.is_some()).await;
+        // Without an authorizer, the list of refusals is empty.
+        self.checks.extend((0..unchecked.len()).map(|index| Checks {
+            refusal: refusals.get(index).copied().flatten(),
+            has_reported: false,
+        }));
+    }
+
+    /// Reads the partitions of `plan` once, in order, and leaves the results in `self.reads`.
+    ///
+    /// `self.reads`, `self.checks` and `plan.interests` each have an entry for every partition, in
+    /// the plan's order. An interest is the partition's subscription to change notifications.
+    async fn read_round(&mut self, plan: &mut Plan, now: Millis) {
+        self.check_new_partitions(plan).await;
 
         self.remote.begin_round();
         let mut room = Room { left: self.limits.max_bytes, min_one: true, from_memory: false };
         let mut read_count = 0;
+        // A new partition gets a placeholder, which its first read replaces.
         self.reads.resize_with(plan.wanted.len(), || Read::blank(0));
 
         for (index, (wanted, (slot, interest))) in
@@ -170,7 +187,7 @@ impl Rounds<'_> {
             }
 
             pause_among(plan.wanted.len()).await;
-            let replica = match self.steps[index].refusal {
+            let replica = match self.checks[index].refusal {
                 Some(code) => Err(code),
                 None => find_replica(self.call, wanted, self.limits.follower.is_some()),
             };
@@ -192,11 +209,13 @@ impl Rounds<'_> {
         }
 
         self.call.context.metrics.fetched_partitions.fetch_add(read_count, Ordering::Relaxed);
-        self.is_first = false;
+        self.is_first_round = false;
     }
 
-    /// Reads one partition into `self.reads[index]`, taking at most `room`. `slot` and `interest`
-    /// are the partition's entry in [`Plan::interests`].
+    /// Reads one partition into `self.reads[index]`, taking at most `room` of the response.
+    ///
+    /// `interest` holds the partition's subscription to changes and its background load. Both send
+    /// their notifications to `self.news`, where `slot` identifies the partition.
     async fn read_partition(
         &mut self,
         replica: &Arc<Replica>,
@@ -240,21 +259,20 @@ impl Rounds<'_> {
         // background.
         let loader = Loader { load: &mut interest.load, news: &self.news, slot };
         let loader = self.is_incremental.then_some(loader);
-        // A follower beyond the replication quota gets no records, and waits.
         let throttle_ms = limits.follower.map_or(0, |follower| follower.wait_ms(call, replica));
-        let allowed = if throttle_ms == 0 { room } else { Room::default() };
-        read.fill(replica, wanted, limits, allowed, loader).await;
+        // A follower beyond the replication quota gets the offsets, but no records.
+        let no_room = Room::default();
+        let local_room = if throttle_ms == 0 { room } else { no_room };
+        read.fill(replica, wanted, limits, local_room, loader).await;
 
         if throttle_ms != 0 {
-            read.counted_bytes = 0;
-            read.withheld_until =
-                Some(Instant::now() + Duration::from_millis(throttle_ms.unsigned_abs()));
+            withhold(read, throttle_ms);
         }
         if let Some(follower) = limits.follower {
             follower.charge(call, replica, read.bytes());
         }
         // Tell the subscription how far this read has seen, so that only later records are news.
-        if let Some(end) = read.end {
+        if let Some(end) = read.visible_end {
             subscription.end_read(end);
         }
 
@@ -266,8 +284,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// If the reader is a follower, tells the leader how far it is, and notes in
-    /// `self.reads[index]` whether the leader needs to hear from it again.
+    /// If the reader is a follower, reports its log end to the partition that this node leads. Also
+    /// notes in `self.reads[index]` whether the partition needs to hear from the follower again.
     fn report_follower(
         &mut self,
         replica: &Arc<Replica>,
@@ -280,17 +298,19 @@ impl Rounds<'_> {
         // A follower outside the in-sync set is reported only in the first round, just after its
         // request has arrived. During a wait its log may have failed, and an old position must not
         // bring it into the set.
-        let may_report = self.is_first || follower.is_in_sync(replica);
-        let mut log_end = wanted.fetch_offset;
+        let may_report = self.is_first_round || follower.is_in_sync(replica);
+        let mut follower_end = wanted.fetch_offset;
 
-        // There is nothing to report after an error, or if the follower's log has diverged.
+        // `leader_end` is `None` after an error, or if the follower's log has diverged. Then there
+        // is nothing to report.
         if let Some((leader_epoch, leader_end)) = read.leader_end() {
             if follower.streams() {
                 // A stream reports positions when its requests arrive. Here it only notes that the
                 // partition was read, and returns the offset that the follower has confirmed.
-                log_end = self.call.session.stream.note_read(replica.id, wanted).unwrap_or(log_end);
-            } else if may_report && !self.steps[index].has_reported {
-                self.steps[index].has_reported = true;
+                follower_end =
+                    self.call.session.stream.note_read(replica.id, wanted).unwrap_or(follower_end);
+            } else if may_report && !self.checks[index].has_reported {
+                self.checks[index].has_reported = true;
                 if let Err(code) =
                     follower.report(self.call, replica, wanted, leader_epoch, leader_end, now)
                 {
@@ -302,7 +322,8 @@ impl Rounds<'_> {
         read.is_awaited = follower.is_awaited(replica);
         // An idle partition is not read again until it changes, and so would not be reported again.
         // Keep it from becoming idle while the leader needs another report from this follower.
-        if read.remainder == Remainder::Nothing && !follower.is_settled(replica, log_end, now) {
+        if read.remainder == Remainder::Nothing && !follower.is_settled(replica, follower_end, now)
+        {
             read.remainder = Remainder::Unknown;
         }
     }

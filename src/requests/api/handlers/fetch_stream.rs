@@ -54,13 +54,19 @@ impl Stream {
         *self.state.lock() = None;
     }
 
+    /// Ends the stream, as the arrival of an ordinary fetch does.
+    pub(super) fn end(&self) {
+        self.is_on.store(false, Ordering::Relaxed);
+        self.break_off();
+    }
+
     /// Handles the arrival of any fetch: it begins a stream, continues one, or ends it. In a stream
     /// a follower has several fetches under way, so that it need not wait for each round trip.
     ///
     /// Returns `true` if the fetch continues a stream. The positions in `named` then only confirm
     /// what the follower has written. They are taken out and reported to the partitions, and the
     /// stream breaks if that fails.
-    pub(super) fn note_arrival(
+    pub(super) fn advance(
         &self,
         call: &Call,
         follower: Option<Follower>,

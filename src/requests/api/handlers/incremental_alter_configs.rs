@@ -17,7 +17,7 @@ use vltava_controller::topic_rules::check_incremental_rules;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::masks::MASKED_TAGS;
-use vltava_protocol::error::ApiError;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::events::Kind;
 use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::mirrors::is_mirror_resource;
@@ -48,7 +48,7 @@ pub(crate) async fn handle(
         &request.resources[..]
     {
         return tables::alter(&call, request.clone()).await.unwrap_or_else(|error| {
-            let responses = vec![refused(resource, &error)];
+            let responses = vec![error_response(resource, &error)];
             IncrementalAlterConfigsResponse { responses, ..Default::default() }
         });
     }
@@ -57,72 +57,86 @@ pub(crate) async fn handle(
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;
-    let validates_broker_settings = config_changes::validates_broker_settings(&call);
+    let is_broker = config_changes::is_on_broker_listener(&call);
     // Log levels need `AlterConfigs` on the cluster at a broker, and `ClusterAction` at a
     // controller.
-    let logger_permission = if validates_broker_settings {
-        &permissions::INCREMENT_CONFIGS
-    } else {
-        &permissions::INCREMENT_LOGGERS
-    };
-    let results = config_changes::validate_all(
+    let logger_permission =
+        if is_broker { &permissions::INCREMENT_CONFIGS } else { &permissions::INCREMENT_LOGGERS };
+    let validated = config_changes::validate_all(
         &call,
         &config,
         PERMISSIONS,
         resources,
-        id,
+        type_and_name,
         Some(logger_permission),
-        |resource| validate(&config, &image, resource, validates_broker_settings),
+        |resource| validate(&config, &image, resource, is_broker),
     )
     .await;
-    let results =
-        topic_rules::refuse_settings(&call.context, resources, results, check_incremental_rules)
+    let checked =
+        topic_rules::refuse_settings(&call.context, resources, validated, check_incremental_rules)
             .await;
 
-    // Check that masks and the schema registry stay intact. Log levels are then changed, and get
-    // their result here. `Ok(None)` marks a resource for the controller.
     let mut local_results = Vec::with_capacity(resources.len());
-    for (resource, result) in resources.iter().zip(results) {
-        local_results.push(match result.and_then(|()| check_protections(&call, resource)) {
-            Ok(()) if is_logger(resource) => {
-                Ok(Some(answer_logger(&call, resource, request.validate_only)))
-            }
-            Ok(()) => Ok(None),
-            Err(error) => Err(error),
-        });
+    for (resource, result) in resources.iter().zip(checked) {
+        local_results
+            .push(result.and_then(|()| answer_locally(&call, resource, request.validate_only)));
     }
 
-    let ask_controller = async |resources: Vec<AlterConfigsResource>| {
-        // The controller needs two of the caller's rights: which masks of fields it may lift, and
-        // whether it may give a mirrored topic the settings of its source, even against a rule.
-        let changes = Vec::from_iter(resources.iter().map(guarded_change));
-        let visible_tags = guards::visible_tags(&call, &changes).await;
-        let names: Vec<&str> =
-            resources.iter().map(|resource| resource.resource_name.as_str()).collect();
-        let may_sync_mirror = topic_rules::may_sync_mirror(&call, &names).await;
-        let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
-        Ok(forward::ask_for_settings(&call, forwarded, visible_tags, may_sync_mirror)
-            .await?
-            .responses)
-    };
+    let ask = async |resources| ask_controller(&call, &request, resources).await;
     let responses =
-        config_changes::forward_remaining(resources, local_results, ask_controller, refused).await;
+        config_changes::forward_remaining(resources, local_results, ask, error_response).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+/// Checks that a valid change leaves masks and the schema registry intact. A change of log levels
+/// is then made, and its result returned. `None` leaves any other resource to the controller.
+fn answer_locally(
+    call: &Call,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> Result<Option<AlterConfigsResourceResponse>, ApiError> {
+    check_protections(call, resource)?;
+    if !is_logger(resource) {
+        return Ok(None);
+    }
+    Ok(Some(answer_logger(call, resource, validate_only)))
+}
+
+/// Forwards `request` to the controller with only `resources`, and returns their results. The
+/// controller cannot check permissions itself, so two of the caller's rights go along.
+async fn ask_controller(
+    call: &Call,
+    request: &IncrementalAlterConfigsRequest,
+    resources: Vec<AlterConfigsResource>,
+) -> Result<Vec<AlterConfigsResourceResponse>, ErrorCode> {
+    // A topic's settings can hide the fields with certain tags from readers. A caller may uncover
+    // only the tags that it may see.
+    let changes = Vec::from_iter(resources.iter().map(guarded_change));
+    let visible_tags = guards::readable_resources(call, &changes).await;
+    // A mirror may give a topic the settings of its source, even against the operator's rules.
+    let names: Vec<&str> =
+        resources.iter().map(|resource| resource.resource_name.as_str()).collect();
+    let may_sync_mirror = topic_rules::may_sync_mirror(call, &names).await;
+
+    let forwarded = IncrementalAlterConfigsRequest { resources, ..request.clone() };
+    let response =
+        forward::ask_for_settings(call, forwarded, visible_tags, may_sync_mirror).await?;
+    Ok(response.responses)
 }
 
 /// Describes the change of `resource` for the checks that protect masks.
 fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
     let keys = resource.configs.iter().map(|change| change.name.as_str()).collect();
-    let (kind, name) = id(resource);
+    let (kind, name) = type_and_name(resource);
     let tags = resource
         .configs
         .iter()
         .find(|change| change.name == MASKED_TAGS)
         .and_then(|change| change.value.as_deref());
-    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces: false }
+    guards::Change { kind: ResourceType(kind), name, tags, keys, replaces_all: false }
 }
 
-fn id(resource: &AlterConfigsResource) -> (i8, &str) {
+fn type_and_name(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
 }
 
@@ -132,7 +146,7 @@ fn check_protections(call: &Call, resource: &AlterConfigsResource) -> Result<(),
     for change in resource.configs.iter().filter(|change| change.name == "cleanup.policy") {
         let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
         let new_policy = if is_set { change.value.as_deref() } else { None };
-        check_policy(&call.context, id(resource), new_policy)?;
+        check_policy(&call.context, type_and_name(resource), new_policy)?;
     }
     Ok(())
 }
@@ -181,16 +195,16 @@ fn answer_logger(
     }
 }
 
-/// Validates the changes of one resource. If they are this node's own settings or the brokers'
-/// defaults, and this node can validate them, returns the configuration that would result.
+/// Validates the changes of one resource. For this node's own settings and the brokers' defaults,
+/// returns the configuration that would result.
 ///
-/// A broker can validate these settings (`validates_broker_settings`). A controller lacks the
-/// brokers' configuration files, so it validates only its own TLS settings.
+/// A controller lacks the brokers' configuration files, so of these two it validates only its own
+/// TLS settings.
 fn validate(
     config: &Config,
     image: &Image,
     resource: &AlterConfigsResource,
-    validates_broker_settings: bool,
+    is_broker: bool,
 ) -> Result<Option<Config>, ApiError> {
     // Each key may appear once, and needs a value unless it is deleted.
     let keys: Vec<_> = resource
@@ -213,7 +227,7 @@ fn validate(
     }
 
     let name = resource.resource_name.as_str();
-    // Deleting a TLS setting is the way back for a node that is cut off, so it is not checked.
+    // A wrong TLS setting can cut a node off, and deleting it must always be possible.
     let not_deleted = changes.iter().filter(|change| change.operation != Operation::Delete);
     let sets_own_tls =
         config_changes::sets_own_tls(config, name, not_deleted.map(|change| change.name));
@@ -221,14 +235,17 @@ fn validate(
         ResourceType::BROKER_LOGGER => {
             config_changes::validate_loggers(config, name, &changes).map(|()| None)
         }
-        ResourceType::BROKER if validates_broker_settings || sets_own_tls => {
+        ResourceType::BROKER if is_broker || sets_own_tls => {
             config_changes::validate_broker_changes(config, image, name, &changes).map(Some)
         }
         other => config_changes::check_type(other).map(|()| None),
     }
 }
 
-fn refused(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+fn error_response(
+    resource: &AlterConfigsResource,
+    error: &ApiError,
+) -> AlterConfigsResourceResponse {
     // A caller that may not change log levels gets the error code without a message.
     let silent = ResourceType(resource.resource_type) == ResourceType::BROKER_LOGGER
         && error.code == permissions::INCREMENT_CONFIGS.error;

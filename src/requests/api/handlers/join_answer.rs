@@ -1,6 +1,6 @@
 //! Encodes JoinGroup responses. The response for the group's leader has the metadata of all
 //! members. Large metadata is sent from the group's own memory, so that a response of many
-//! megabytes needs hardly any more.
+//! megabytes needs hardly any memory of its own.
 //!
 //! Responses without large metadata are encoded as usual.
 
@@ -49,39 +49,39 @@ fn framed(head: Head, response: JoinGroupResponse) -> Answer {
 /// Encodes a response as a list of pieces. Each large metadata of a member is a piece of its own,
 /// which shares the group's memory instead of being copied.
 ///
-/// The members are the last field of the response, and the metadata is the last field of a member.
-/// So the generated codec encodes each of them as empty. `replace_empty` then overwrites that empty
-/// field and the tag count behind it with the real length. The content and the tag count follow.
+/// The generated codec would copy everything. So it gets the response without its members, and each
+/// member without its metadata. Both are last fields: the writer is rewound to where the empty
+/// field begins, and the real content is written by hand.
 fn in_pieces(head: Head, mut response: JoinGroupResponse) -> Result<Outgoing, EncodeError> {
     let version = head.version;
     let members = std::mem::take(&mut response.members);
     let mut writer = begin_frame::<JoinGroupRequest>(head)?;
     response.encode(&mut writer, version)?;
     writer.set_flexible(JoinGroupResponse::is_flexible(version));
-    replace_empty(&mut writer, members.len())?;
+    reopen_last_field(&mut writer, members.len())?;
 
     let mut pieces = Vec::new();
     for mut member in members {
         let metadata: Bytes = std::mem::take(&mut member.metadata);
         member.write(&mut writer, version)?;
-        replace_empty(&mut writer, metadata.len())?;
+        reopen_last_field(&mut writer, metadata.len())?;
         if metadata.len() < PIECE_BYTES_MIN {
             writer.put(&metadata);
         } else {
             pieces.push(Part::Bytes(writer.buffer().split()));
             pieces.push(Part::Shared(metadata));
         }
-        writer.tag_count(0)?;
+        writer.tag_count(0)?; // the member's tagged fields
     }
 
-    writer.tag_count(0)?;
+    writer.tag_count(0)?; // the response's tagged fields
     pieces.push(Part::Bytes(writer.into_buffer()));
     Ok(joined(pieces))
 }
 
 /// Replaces the empty list or byte string at the end, and the tags after it, with the length prefix for `count`
 /// elements.
-fn replace_empty(writer: &mut Writer, count: usize) -> Result<(), EncodeError> {
+fn reopen_last_field(writer: &mut Writer, count: usize) -> Result<(), EncodeError> {
     let count = u32::try_from(count).map_err(|_| EncodeError::Length(count))?;
     // A compact length and the number of tags, one byte each; or a length of four bytes.
     let empty_bytes = if writer.is_flexible() { 2 } else { 4 };

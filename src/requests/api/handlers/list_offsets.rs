@@ -59,7 +59,7 @@ const DEBUGGER: i32 = -2;
 const SEARCHES_MAX: usize = 32;
 
 /// The partition table and the remote readers, which a search by timestamp needs.
-type Parts<'a> = (&'a PartitionTable, &'a Arc<Readers>);
+type Storage<'a> = (&'a PartitionTable, &'a Arc<Readers>);
 
 /// An offset with its record's timestamp and leader epoch; −1 if there is none.
 struct Found {
@@ -264,8 +264,8 @@ async fn find(
         }
     }
 
-    let parts = (&*call.context.partitions, &call.context.readers);
-    let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
+    let storage = (&*call.context.partitions, &call.context.readers);
+    let found = look_up(storage, &replica, wanted.timestamp, read_committed, from_client).await;
     // A broker that writes the topic to an Iceberg table reads up to this offset, and encrypted
     // records must not get into a table. Encryption is checked after the offset is known, so that
     // no record before the offset can have been encrypted since the check.
@@ -292,10 +292,10 @@ async fn end_without_opening(call: &Call, replica: &Arc<Replica>) -> Option<Offs
 }
 
 /// Finds the offset for a `timestamp` or a special value in the replica's log. `from_client` is set
-/// for consumers, which see only committed records. `parts` are the node's partition table and its
+/// for consumers, which see only committed records. `storage` has the node's partition table and its
 /// readers of remote storage, which a search by time needs.
 async fn look_up(
-    parts: Parts<'_>,
+    storage: Storage<'_>,
     replica: &Arc<Replica>,
     timestamp: i64,
     read_committed: bool,
@@ -337,7 +337,7 @@ async fn look_up(
         EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, with_epoch)),
         _ => {
             // A search by time, or for the record with the highest timestamp.
-            let found = search(parts, replica, &view, timestamp).await?;
+            let found = search(storage, replica, &view, timestamp).await?;
             // A record beyond the high watermark may turn out to be committed, so "nothing" could
             // be wrong.
             if !knows_committed && found.is_none_or(|found| found.offset >= end) {
@@ -359,41 +359,23 @@ fn pending_upload(view: &PartitionView) -> Option<Offset> {
     }
 }
 
-/// Searches the local and remote segments for a timestamp. That is slow, so it does not run on the connection's thread.
+/// Searches the local and remote segments for the first record at or after `timestamp`, or, for
+/// [`MAX_TIMESTAMP`], the local segments for the record with the highest timestamp. That is slow,
+/// so it does not run on the connection's thread.
 async fn search(
-    (table, readers): Parts<'_>,
+    storage: Storage<'_>,
     replica: &Arc<Replica>,
     view: &Arc<PartitionView>,
     timestamp: i64,
 ) -> Result<Option<TimedOffset>, ErrorCode> {
-    // A damaged local segment is repaired from remote storage if possible, and the client retries.
-    let error_code = |error: &SearchError| {
-        if let Ok(remote) = Remote::new(table, replica, view)
-            && replica.is_tiered()
-            && let Some(damaged_at) = error.damaged_at
-            && readers.repair(remote, damaged_at.max(view.log_start_offset()))
-        {
-            return ErrorCode::ReplicaNotAvailable;
-        }
-        replica.search_failed(error)
-    };
-
     if timestamp == MAX_TIMESTAMP {
-        let local = view.clone();
-        let found = replica.device().run(move || local.offset_for_max_timestamp()).await?;
-        return match found.map_err(|error| error_code(&error))? {
-            // A diskless log has only the batches' headers, so the record is looked up in the
-            // object store.
-            Some(batch) if replica.is_diskless() => {
-                let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
-                Box::pin(diskless.find_record(view, batch, batch.timestamp)).await
-            }
-            found => Ok(found),
-        };
+        return find_max_timestamp(storage, replica, view).await;
     }
 
+    let (table, readers) = storage;
+    let on_error = |error: &SearchError| repair_or_report(storage, replica, view, error);
     // The search future is boxed, because it is large, and most requests only ask for a log's start or end.
-    let searching = Box::pin(first_since(table, (replica, view), timestamp, error_code));
+    let searching = Box::pin(first_since(table, (replica, view), timestamp, on_error));
     if let Some(tier) = table.tier()
         && view.log_start_offset() < view.local_start_offset()
     {
@@ -401,6 +383,44 @@ async fn search(
         return readers.admit(tier).ok_or(ErrorCode::ReplicaNotAvailable)?.run(searching).await;
     }
     searching.await
+}
+
+/// Finds the record with the highest timestamp in the local segments.
+async fn find_max_timestamp(
+    storage: Storage<'_>,
+    replica: &Arc<Replica>,
+    view: &Arc<PartitionView>,
+) -> Result<Option<TimedOffset>, ErrorCode> {
+    let local = view.clone();
+    let found = replica.device().run(move || local.offset_for_max_timestamp()).await?;
+    match found.map_err(|error| repair_or_report(storage, replica, view, &error))? {
+        // A diskless log has only the batches' headers, so the record is looked up in the object
+        // store.
+        Some(batch_start) if replica.is_diskless() => {
+            let (table, _) = storage;
+            let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+            Box::pin(diskless.find_record(view, batch_start, batch_start.timestamp)).await
+        }
+        found => Ok(found),
+    }
+}
+
+/// Returns the client's error for a failed search. If a local segment is damaged and remote storage
+/// can replace it, starts that repair, and returns an error after which the client retries.
+fn repair_or_report(
+    (table, readers): Storage<'_>,
+    replica: &Arc<Replica>,
+    view: &Arc<PartitionView>,
+    error: &SearchError,
+) -> ErrorCode {
+    if let Ok(remote) = Remote::new(table, replica, view)
+        && replica.is_tiered()
+        && let Some(damaged_at) = error.damaged_at
+        && readers.repair(remote, damaged_at.max(view.log_start_offset()))
+    {
+        return ErrorCode::ReplicaNotAvailable;
+    }
+    replica.search_failed(error)
 }
 
 /// Converts the result of a search. A record at or after `end`, which the client cannot read yet,

@@ -67,7 +67,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
         Some(topics) => {
             // Before version 4 a client cannot forbid the creation.
             let may_create = request.allow_auto_topic_creation || call.version < 4;
-            some_topics(&call, topics, may_create).await
+            describe_named_topics(&call, topics, may_create).await
         }
     };
 
@@ -180,7 +180,7 @@ fn find_topic<'a>(image: &'a Image, topic: &MetadataRequestTopic) -> Option<&'a 
 
 /// Describes each of `topics` once. If the request and the node allow it, first creates those that
 /// are missing.
-async fn some_topics(
+async fn describe_named_topics(
     call: &Call,
     topics: &[MetadataRequestTopic],
     may_create: bool,

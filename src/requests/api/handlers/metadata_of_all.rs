@@ -24,7 +24,7 @@ const THROTTLE_SINCE: i16 = 3;
 const KEPT_MAX: usize = 3;
 
 /// Everything that a response depends on: the key under which it is shared.
-struct Basis {
+struct CacheKey {
     image: Arc<Image>,
     listener: Arc<str>,
     version: i16,
@@ -32,7 +32,7 @@ struct Basis {
     visible: Vec<bool>,
 }
 
-impl Basis {
+impl CacheKey {
     fn has_same_image(&self, other: &Self) -> bool {
         self.image.topics.is_same(&other.image.topics)
             && self.image.cluster.brokers.ptr_eq(&other.image.cluster.brokers)
@@ -51,7 +51,7 @@ type Body = (Bytes, ErrorCounts);
 
 /// The latest responses.
 #[derive(Default)]
-pub struct SharedMetadata(Mutex<Vec<(Basis, Body)>>);
+pub struct SharedMetadata(Mutex<Vec<(CacheKey, Body)>>);
 
 /// Whether the request with this `body` asks for all topics: it has null for them, or in version 0
 /// an empty list.
@@ -92,7 +92,7 @@ async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     }
 
     let listener = call.session.listener.clone();
-    let (body, errors) = body(call, Basis { image, listener, version: call.version, visible })?;
+    let (body, errors) = body(call, CacheKey { image, listener, version: call.version, visible })?;
 
     // The quota writes its throttle time into a response, so an empty one stands in for the body.
     let mut throttled = MetadataResponse::default();
@@ -107,27 +107,27 @@ async fn respond(call: &Call) -> Result<Outgoing, EncodeError> {
     Ok(Outgoing { head, tail: vec![Part::Shared(body)], errors })
 }
 
-/// Returns the encoded response for `basis`, which is all that the response depends on, from the
+/// Returns the encoded response for `cache_key`, which is all that the response depends on, from the
 /// cache. Builds it if it is not there. The body lacks the throttle time, and comes with the counts
 /// of its error codes.
-fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
+fn body(call: &Call, cache_key: CacheKey) -> Result<Body, EncodeError> {
     // Other callers wait for the lock meanwhile, instead of building the same body.
     let mut kept = call.context.shared_metadata.0.lock();
-    if let Some((_, body)) = kept.iter().find(|(known, _)| known.matches(&basis)) {
+    if let Some((_, body)) = kept.iter().find(|(known, _)| known.matches(&cache_key)) {
         return Ok(body.clone());
     }
 
     // Make room: drop the bodies for other metadata images, and then the oldest bodies.
-    kept.retain(|(cached, _)| cached.has_same_image(&basis));
+    kept.retain(|(cached, _)| cached.has_same_image(&cache_key));
     let surplus = kept.len().saturating_sub(KEPT_MAX - 1);
     kept.drain(..surplus);
 
-    let image = &basis.image;
+    let image = &cache_key.image;
     let topics = image
         .topics
         .iter()
         .enumerate()
-        .filter(|(index, _)| basis.visible.get(*index).is_none_or(|is_visible| *is_visible))
+        .filter(|(index, _)| cache_key.visible.get(*index).is_none_or(|is_visible| *is_visible))
         .map(|(_, topic)| metadata::describe(call, image, topic))
         .collect();
     let mut writer = Writer::with_capacity(256);
@@ -136,6 +136,6 @@ fn body(call: &Call, basis: Basis) -> Result<Body, EncodeError> {
     // Cut off the throttle time, which is the first field and differs between clients.
     let start = if call.version >= THROTTLE_SINCE { size_of::<i32>() } else { 0 };
     let body = (writer.into_buffer().freeze().slice(start..), errors);
-    kept.push((basis, body.clone()));
+    kept.push((cache_key, body.clone()));
     Ok(body)
 }

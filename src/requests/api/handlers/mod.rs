@@ -79,6 +79,7 @@ pub(super) mod produce_access;
 mod produce_answer;
 mod produce_check;
 mod produce_errors;
+mod produce_transaction;
 pub(super) mod push_telemetry;
 pub(super) mod remove_raft_voter;
 pub(super) mod sasl;

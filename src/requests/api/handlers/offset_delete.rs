@@ -15,6 +15,8 @@ use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 
+/// Has the group coordinator delete the offsets of the partitions that exist, and whose topics the
+/// caller may read.
 pub(crate) async fn handle(
     call: Call,
     mut request: OffsetDeleteRequest,
@@ -32,7 +34,9 @@ pub(crate) async fn handle(
     }
 
     let group_id = request.group_id.clone();
-    let delete = undo::with_sender(&call, GroupRequest::DeleteOffsets(request), false);
+    // The coordinator keeps the deleted offsets for `vltava undo`, with the name of the sender.
+    let restores = false;
+    let delete = undo::with_sender(&call, GroupRequest::DeleteOffsets(request), restores);
     match call.context.groups.ask(&group_id, delete).await? {
         GroupReply::DeleteOffsets(response) if response.error_code != 0 => Ok(response),
         GroupReply::DeleteOffsets(response) => Ok(merge(refused, response)),

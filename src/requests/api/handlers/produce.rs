@@ -53,18 +53,17 @@ use super::produce_access::{self, Grants};
 use super::produce_answer::ProduceAnswer;
 use super::produce_check::{self, Check};
 use super::produce_errors::{failure, fill_in_leaders, note_failure, rejection};
+use super::produce_transaction::attach_verification;
 use crate::api::answer::{Answer, Pending};
 use crate::api::clients::Use;
 use crate::api::context::{Call, Head};
 use crate::api::lost_topics;
 use crate::api::refused_batches::{self, Sequence};
-use crate::api::schemas::validation::Supplier;
+use crate::api::schemas::validation::SchemaLoader;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
-use crate::api::verification::{Supports, add_or_verify_with_retries};
 use crate::api::{OWN_MEMORY_FROM, Refusal, deadline, frame, framed, permissions};
 use vltava_log::append::Appended;
-use vltava_log::producers::{Beginning, VerificationGuard};
 use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
@@ -75,11 +74,9 @@ use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData, TopicProduceResponse,
 };
-use vltava_protocol::wire::records::{self, BatchHeader, Rejected, Validated};
+use vltava_protocol::wire::records::{self, Rejected, Validated};
 use vltava_quotas::Kind;
-use vltava_replicas::partition::append::{
-    Acks, Append, AppendResult, MIRRORED, Transactional, Verified,
-};
+use vltava_replicas::partition::append::{Acks, Append, AppendResult, MIRRORED};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::device::{CHECK_EVERY, Health};
 use vltava_runtime::turns::pause_if_due;
@@ -119,10 +116,10 @@ impl BatchState {
     /// If the batch was sent, waits for the partition's reply, and for other replicas at most until
     /// `deadline`. Returns whether the batch is written.
     ///
-    /// `leadership_confirmed` turns false when this node cannot confirm that it still leads a
+    /// `may_confirm_leadership` turns false when this node cannot confirm that it still leads a
     /// partition. That may take seconds, so it is not tried again for the other partitions of the
     /// request.
-    async fn wait(&mut self, deadline: Instant, leadership_confirmed: &mut bool) -> bool {
+    async fn wait(&mut self, deadline: Instant, may_confirm_leadership: &mut bool) -> bool {
         if let Self::Sent { index, replica, answer, sequence } = self {
             let mut result = wait_for_reply(replica, answer, deadline, sequence.is_some()).await;
 
@@ -131,8 +128,8 @@ impl BatchState {
             if let Err(error) = &result
                 && error.code == ErrorCode::OutOfOrderSequenceNumber
             {
-                *leadership_confirmed = *leadership_confirmed && replica.still_leads().await;
-                if !*leadership_confirmed {
+                *may_confirm_leadership = *may_confirm_leadership && replica.still_leads().await;
+                if !*may_confirm_leadership {
                     result = Err(ErrorCode::NotLeaderOrFollower.into());
                 }
             }
@@ -184,7 +181,7 @@ async fn wait_for_reply(
         // The batch may still be written. An idempotent producer repeats it without harm, so it is
         // told as soon as the disk stalls. Any other producer waits until the disk counts as hung.
         let gives_up_on_disk = device.is_stalled() && (is_idempotent || is_hung);
-        let is_past_deadline = deadline.is_some_and(|deadline| deadline <= next_check);
+        let is_past_deadline = deadline == Some(wake_at);
         if gives_up_on_disk || is_past_deadline {
             return Err(ErrorCode::RequestTimedOut.into());
         }
@@ -201,7 +198,7 @@ struct TopicBatches {
 
 /// The parameters that apply to all partitions of the request.
 #[derive(Clone, Copy)]
-struct Terms<'a> {
+struct BatchContext<'a> {
     /// The number of replicas that must have the records: −1 all in-sync replicas, 1 the leader, 0 none.
     acks: i16,
     /// The transactional id, if a batch is in a transaction.
@@ -260,9 +257,8 @@ fn start(
         // producers retry.
         granted = granted.and(Err(ErrorCode::KafkaStorageError));
     }
-    // `terms` is what all batches of the request have in common. The schema registry has not been
-    // asked for its latest schemas on behalf of this request yet.
-    let terms = Terms {
+    // The schema registry has not been asked for its latest schemas on behalf of this request yet.
+    let batch_context = BatchContext {
         acks,
         transactional_id: transactional_id.as_ref(),
         granted,
@@ -272,63 +268,83 @@ fn start(
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
     let mut topics = SmallVec::<[TopicBatches; 1]>::new();
-    // `slice` limits how long the request may occupy this thread. What is left after it is
-    // deferred.
-    let mut slice = TimeSlice::default();
+    // What is left when the time slice is over is deferred.
+    let mut time_slice = TimeSlice::default();
     let mut deferred_topics = Vec::new();
     for (index, topic) in request.topic_data.iter_mut().enumerate() {
         let topic_grant = grants.map(|grants| grants.topics[index]);
-        if slice.is_over() {
+        if time_slice.is_over() {
             deferred_topics.push((std::mem::take(topic), topic_grant));
         } else {
-            topics.push(start_topic(&call, &image, terms, topic_grant, topic, &mut slice));
+            topics.push(start_topic(
+                &call,
+                &image,
+                batch_context,
+                topic_grant,
+                topic,
+                &mut time_slice,
+            ));
         }
     }
+    detach_names_from_frame(&call, bytes, &mut topics);
 
-    // The request's frame should be freed as soon as its batches are written or uploaded, if it is
-    // large or has batches of a diskless topic (`collected` counts their bytes). The topic names
-    // borrow from the frame, and would keep it in memory, so they are copied.
-    if bytes >= OWN_MEMORY_FROM || call.session.collected.load(Ordering::Relaxed) > 0 {
-        for topic in topics.iter_mut() {
-            topic.name = Text::from(topic.name.as_str());
-        }
-    }
-
-    let is_long = slice.is_over();
-    if is_long {
-        // Some batches are deferred, and the connection's next request must not overtake them.
-        call.session.is_long.store(true, Ordering::Relaxed);
+    let has_deferred = time_slice.is_over();
+    if has_deferred {
+        // The connection's next request must not overtake the deferred batches.
+        call.session.blocks_next_request.store(true, Ordering::Relaxed);
     }
 
     Box::pin(async move {
-        if is_long {
-            let terms = Terms {
+        if has_deferred {
+            // The first `batch_context` borrowed from outside this future.
+            let batch_context = BatchContext {
                 acks,
                 transactional_id: transactional_id.as_ref(),
                 granted,
                 has_latest_schemas: false,
             };
-            start_deferred(&call, terms, &mut topics, deferred_topics).await;
-            call.session.is_long.store(false, Ordering::Relaxed);
+            add_deferred_topics(&call, batch_context, &mut topics, deferred_topics).await;
+            start_deferred(&call, batch_context, &mut topics).await;
+            call.session.blocks_next_request.store(false, Ordering::Relaxed);
         }
 
-        let all_appended = wait_for_all(&call, &mut topics, deadline, is_long).await;
+        let all_appended = wait_for_all(&call, &mut topics, deadline, has_deferred).await;
         if acks == 0 {
             // There is no response with `acks=0`. An error can only be reported by closing the connection.
             return if all_appended { Answer::Nothing } else { Answer::Close };
         }
-
-        // The client is throttled for its bytes or for its thread time, whichever takes longer.
-        let throttle_ms = throttle_ms.max(call.charge_time());
-        let throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
-        if all_appended {
-            encode_success(call.head(), &topics, throttle_time_ms)
-        } else {
-            let mut response = response_with_errors(topics, throttle_time_ms);
-            fill_in_leaders(&call, &mut response);
-            frame::<ProduceRequest>(call.head(), &response)
-        }
+        respond(&call, topics, all_appended, throttle_ms)
     })
+}
+
+/// Lets the request's frame of `bytes` be freed as soon as its batches are written or uploaded, if
+/// it is large or has batches of a diskless topic. The topic names borrow from the frame, and would
+/// keep it in memory, so they are copied.
+fn detach_names_from_frame(call: &Call, bytes: usize, topics: &mut [TopicBatches]) {
+    if bytes >= OWN_MEMORY_FROM || call.session.diskless_bytes.load(Ordering::Relaxed) > 0 {
+        for topic in topics {
+            topic.name = Text::from(topic.name.as_str());
+        }
+    }
+}
+
+/// Encodes the response. `throttle_ms` is the throttle time for the request's bytes.
+fn respond(
+    call: &Call,
+    topics: SmallVec<[TopicBatches; 1]>,
+    all_appended: bool,
+    throttle_ms: Millis,
+) -> Answer {
+    // The client is throttled for its bytes or for its thread time, whichever takes longer.
+    let throttle_ms = throttle_ms.max(call.charge_time());
+    let throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
+    if all_appended {
+        return encode_success(call.head(), &topics, throttle_time_ms);
+    }
+
+    let mut response = response_with_errors(topics, throttle_time_ms);
+    fill_in_leaders(call, &mut response);
+    frame::<ProduceRequest>(call.head(), &response)
 }
 
 /// Waits for the replies of all partitions, and returns whether every batch is written. A request
@@ -342,7 +358,7 @@ async fn wait_for_all(
     let mut all_appended = true;
     // Before a sequence error is sent, `wait` confirms that this node still leads. That can take
     // seconds, so after one failure this flag keeps it from trying for the other partitions.
-    let mut leadership_confirmed = true;
+    let mut may_confirm_leadership = true;
     for TopicBatches { name, topic_id, partitions } in topics {
         for batch in partitions.iter_mut() {
             if is_long {
@@ -351,7 +367,7 @@ async fn wait_for_all(
             // Read before the wait, which replaces the batch's state.
             let sequence =
                 if let BatchState::Sent { sequence, .. } = batch { *sequence } else { None };
-            all_appended &= batch.wait(deadline, &mut leadership_confirmed).await;
+            all_appended &= batch.wait(deadline, &mut may_confirm_leadership).await;
 
             // Remember a refused batch, so that no later batch of the producer overtakes it. An
             // appended batch settles the producer's refusals up to its sequence number.
@@ -373,7 +389,7 @@ async fn wait_for_all(
     all_appended
 }
 
-/// Checks the permission for one topic, and starts its batches until `slice` is over. The remaining
+/// Checks the permission for one topic, and starts its batches until `time_slice` is over. The remaining
 /// batches are deferred.
 ///
 /// `policy_grant` is the policy server's decision about the topic. Without one, the ACLs are
@@ -381,10 +397,10 @@ async fn wait_for_all(
 fn start_topic(
     call: &Call,
     image: &Image,
-    mut terms: Terms<'_>,
+    mut batch_context: BatchContext<'_>,
     policy_grant: Option<Result<(), ErrorCode>>,
     topic: &mut TopicProduceData,
-    slice: &mut TimeSlice,
+    time_slice: &mut TimeSlice,
 ) -> TopicBatches {
     let by_id = call.version >= 13;
     let (name, topic_id) = if by_id {
@@ -398,29 +414,29 @@ fn start_topic(
     // replica.
     let has_name = !name.is_empty() || !by_id;
     if let Some(policy_grant) = policy_grant {
-        terms.granted = terms.granted.and(policy_grant);
+        batch_context.granted = batch_context.granted.and(policy_grant);
     } else if has_name && !acls_allow_write(call, name, topic.partition_data.len()) {
-        terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
+        batch_context.granted = batch_context.granted.and(Err(permissions::PRODUCE.error));
     } else {
         // The ACLs allow the write. But whoever writes to the schema registry's topic could remove
         // masks, and so must be allowed to see all masked fields.
-        terms.granted = terms.granted.and_then(|()| call.check_schemas_write(name));
+        batch_context.granted = batch_context.granted.and_then(|()| call.check_schemas_write(name));
     }
 
     let mut partitions: SmallVec<[BatchState; 1]> = SmallVec::new();
     for data in topic.partition_data.iter_mut() {
-        partitions.push(if slice.ends() {
+        partitions.push(if time_slice.ends() {
             BatchState::Later(Box::new(Deferred {
                 data: std::mem::take(data),
-                granted: terms.granted,
+                granted: batch_context.granted,
                 check: None,
             }))
         } else {
-            start_partition(call, name, topic_id, terms, data, None)
+            start_partition(call, name, topic_id, batch_context, data, None)
         });
         // Once a batch is deferred, all later ones are too, so that they keep their order.
         if matches!(partitions.last(), Some(BatchState::Later(_))) {
-            slice.cut();
+            time_slice.cut();
         }
     }
     TopicBatches { name: std::mem::take(&mut topic.name), topic_id, partitions }
@@ -432,11 +448,11 @@ fn acls_allow_write(call: &Call, topic: &str, batches: usize) -> bool {
     call.may_with_references(&permissions::PRODUCE, topic, batches).known() == Some(true)
 }
 
-/// Starts all deferred batches in the request's order, and yields the thread at intervals.
-/// `deferred_topics` are added to `topics` first.
-async fn start_deferred(
+/// Checks the permissions for the topics that the first time slice did not reach, and appends them
+/// to `topics` with all their batches deferred.
+async fn add_deferred_topics(
     call: &Call,
-    terms: Terms<'_>,
+    batch_context: BatchContext<'_>,
     topics: &mut SmallVec<[TopicBatches; 1]>,
     deferred_topics: Vec<DeferredTopic>,
 ) {
@@ -448,11 +464,21 @@ async fn start_deferred(
         // The name borrows from the request frame, and would keep it in memory.
         topic.name = Text::from(topic.name.as_str());
         let image = call.context.image.load();
-        topics.push(start_topic(call, &image, terms, policy_grant, &mut topic, &mut spent_slice));
+        topics.push(start_topic(
+            call,
+            &image,
+            batch_context,
+            policy_grant,
+            &mut topic,
+            &mut spent_slice,
+        ));
     }
+}
 
-    // `supplier` gets the data that the checks lack from the schema registry.
-    let mut supplier = Supplier::default();
+/// Starts all deferred batches in the request's order, and yields the thread at intervals.
+async fn start_deferred(call: &Call, batch_context: BatchContext<'_>, topics: &mut [TopicBatches]) {
+    // The check of a batch may need schemas that this node has not loaded from the registry yet.
+    let mut schema_loader = SchemaLoader::default();
     for TopicBatches { name, topic_id, partitions } in topics.iter_mut() {
         let image = call.context.image.load_full();
         let name = if call.version >= 13 {
@@ -464,13 +490,20 @@ async fn start_deferred(
             // A batch may be deferred several times: for a heavy check, and for each schema that is
             // missing.
             while let BatchState::Later(deferred) = batch {
-                let check = resume_check(call, deferred, &mut supplier).await;
-                let terms = Terms {
+                let check = resume_check(call, deferred, &mut schema_loader).await;
+                let batch_context = BatchContext {
                     granted: deferred.granted,
-                    has_latest_schemas: supplier.has_caught_up(),
-                    ..terms
+                    has_latest_schemas: schema_loader.has_caught_up(),
+                    ..batch_context
                 };
-                *batch = start_partition(call, name, *topic_id, terms, &mut deferred.data, check);
+                *batch = start_partition(
+                    call,
+                    name,
+                    *topic_id,
+                    batch_context,
+                    &mut deferred.data,
+                    check,
+                );
                 pause_if_due().await;
             }
         }
@@ -482,10 +515,10 @@ async fn start_deferred(
 async fn resume_check(
     call: &Call,
     deferred: &mut Deferred,
-    supplier: &mut Supplier,
+    supplier: &mut SchemaLoader,
 ) -> Option<Check> {
     match deferred.check.take() {
-        Some(Check::Lacks(lack)) => {
+        Some(Check::NeedsSchemas(lack)) => {
             let supplied = supplier.supply(&call.context, Some(lack)).await;
             deferred.granted = deferred.granted.and(supplied);
             None
@@ -507,11 +540,11 @@ fn start_partition(
     call: &Call,
     name: &str,
     topic_id: Uuid,
-    terms: Terms<'_>,
+    batch_context: BatchContext<'_>,
     data: &mut PartitionProduceData,
     check: Option<Check>,
 ) -> BatchState {
-    match try_start_partition(call, name, topic_id, terms, data, check) {
+    match try_start_partition(call, name, topic_id, batch_context, data, check) {
         Ok(batch) => batch,
         Err((replica, rejected)) => {
             let place = (name, topic_id, data.index);
@@ -531,22 +564,22 @@ fn try_start_partition(
     call: &Call,
     name: &str,
     topic_id: Uuid,
-    terms: Terms<'_>,
+    batch_context: BatchContext<'_>,
     data: &mut PartitionProduceData,
     check: Option<Check>,
 ) -> Result<BatchState, Refused> {
-    let replica = admit(call, name, topic_id, terms, data)?;
+    let replica = admit(call, name, topic_id, batch_context, data)?;
 
     let context = &call.context;
     let records = data.records.clone().unwrap_or_default();
     let bytes = records.len();
     let check = check.unwrap_or_else(|| {
-        produce_check::on_this_thread(context, &replica, records, terms.has_latest_schemas)
+        produce_check::on_this_thread(context, &replica, records, batch_context.has_latest_schemas)
     });
 
     match check {
         Check::Done(Ok(checked)) => {
-            let sent = send(call, replica, terms, checked)?;
+            let sent = send(call, replica, batch_context, checked)?;
             data.records = None;
             Ok(sent)
         }
@@ -554,7 +587,7 @@ fn try_start_partition(
             produce_check::count_refusal(context, &replica, bytes, &rejected);
             Err((None, rejected))
         }
-        Check::Lacks(_) | Check::Heavy(_) => {
+        Check::NeedsSchemas(_) | Check::Heavy(_) => {
             // The check must wait for the schema registry, or is too much work for this thread.
             let deferred =
                 Deferred { data: std::mem::take(data), granted: Ok(()), check: Some(check) };
@@ -580,10 +613,10 @@ fn admit(
     call: &Call,
     name: &str,
     topic_id: Uuid,
-    terms: Terms<'_>,
+    batch_context: BatchContext<'_>,
     data: &PartitionProduceData,
 ) -> Result<Arc<Replica>, Refused> {
-    terms.granted.map_err(|code| refused(None, code))?;
+    batch_context.granted.map_err(|code| refused(None, code))?;
 
     let id = TopicIdPartition { topic_id, partition: data.index };
     let replica = call.context.replica(&id).map_err(|code| match code {
@@ -591,7 +624,7 @@ fn admit(
         ErrorCode::UnknownTopicOrPartition if name.is_empty() => {
             refused(None, if call.version >= 13 { ErrorCode::UnknownTopicId } else { code })
         }
-        ErrorCode::UnknownTopicOrPartition if terms.transactional_id.is_some() => {
+        ErrorCode::UnknownTopicOrPartition if batch_context.transactional_id.is_some() => {
             // If the topic was deleted a moment ago, an older client gets a final error, so that it
             // gives up its transaction.
             refused(None, lost_topics::refusal(call, name, data.index))
@@ -602,7 +635,7 @@ fn admit(
     // Is the request itself valid?
     let records = data.records.as_deref().unwrap_or_default();
     records::check_request(records, call.version).map_err(|rejected| (None, rejected))?;
-    if !matches!(terms.acks, -1..=1) {
+    if !matches!(batch_context.acks, -1..=1) {
         return Err(refused(None, ErrorCode::InvalidRequiredAcks));
     }
     if is_internal_topic(name) || name == METADATA_TOPIC {
@@ -621,7 +654,7 @@ fn admit(
     if let Some(message) = call.context.tenants.refusal(&replica, records) {
         return Err(refused_with_message(ErrorCode::KafkaStorageError, message));
     }
-    if terms.acks == -1 && !replica.has_enough_in_sync() {
+    if batch_context.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
     }
     if replica.device().is_stalled() {
@@ -637,36 +670,29 @@ fn admit(
 fn send(
     call: &Call,
     replica: Arc<Replica>,
-    terms: Terms<'_>,
+    batch_context: BatchContext<'_>,
     checked: Validated,
 ) -> Result<BatchState, Refused> {
     let bytes = checked.bytes.len();
     let count = checked.header.records_count;
-    // The check has recompressed the records, which the metrics count.
+    // The metrics count the records that the check has recompressed.
     if checked.is_converted {
         replica.traffic().converted(count);
     }
 
     let (reply, answer) = oneshot::channel();
     let mut append = Append::from_client(checked.bytes, reply);
-    if terms.acks != -1 {
+    if batch_context.acks != -1 {
         append.acks = Acks::Leader;
     }
 
     let index = replica.id.partition;
     let sequence = Sequence::from_header(&checked.header);
-    let partition = (replica.name.topic.as_str(), replica.id.topic_id, index);
+    // With `acks=0` there is no response, and so no retry that the batch could overtake.
+    append.may_overtake =
+        batch_context.acks != 0 && may_follow_refused_batch(call, &replica, sequence);
 
-    // If an earlier batch of this producer was refused and may come again, this batch must not be
-    // appended before it. `may_overtake` marks that danger: a log that does not know the producer,
-    // and so cannot see the gap in its sequence, then refuses the batch. With `acks=0` there is no
-    // response and so no retry. `is_planted` switches on a deliberate bug, which the simulator must
-    // find.
-    append.may_overtake = terms.acks != 0
-        && !vltava_runtime::faults::is_planted("disaster-batch-overtakes")
-        && sequence.is_some_and(|batch| refused_batches::may_overtake(call, partition, batch));
-
-    if let Some(id) = terms.transactional_id
+    if let Some(id) = batch_context.transactional_id
         && checked.header.is_transactional()
     {
         attach_verification(call, id, &replica, &checked.header, &mut append);
@@ -677,7 +703,7 @@ fn send(
     } else if let Some(diskless) = call.context.partitions.diskless() {
         replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
             // These bytes now count towards the diskless buffer instead of the request memory.
-            call.session.collected.fetch_add(bytes, Ordering::Relaxed);
+            call.session.diskless_bytes.fetch_add(bytes, Ordering::Relaxed);
         })
     } else {
         // The topic is diskless, but this broker has no object store.
@@ -690,51 +716,17 @@ fn send(
     Ok(BatchState::Sent { index, replica, answer, sequence })
 }
 
-/// Adds to `append` the callback with which the partition verifies a new transaction with its
-/// coordinator (KIP-890). The partition calls it only if the batch begins a transaction there.
-fn attach_verification(
-    call: &Call,
-    transactional_id: &Arc<str>,
-    replica: &Replica,
-    header: &BatchHeader,
-    append: &mut Append,
-) {
-    let supports = Supports::in_produce(call.version);
-    let enabled = call.context.config.load().transaction_partition_verification_enable();
-    if !enabled {
-        append.verification_guard = VerificationGuard::Waived;
+/// Whether an earlier batch of the same producer may have been refused, and may come again.
+///
+/// The batch with `sequence` must not be appended before that one. A log that does not know the
+/// producer cannot see the gap in the sequence numbers, so it refuses the batch if this is true.
+fn may_follow_refused_batch(call: &Call, replica: &Replica, sequence: Option<Sequence>) -> bool {
+    // A deliberate bug, which the simulator must find.
+    if vltava_runtime::faults::is_planted("disaster-batch-overtakes") {
+        return false;
     }
-    // Since version 12 the coordinator must be asked even without verification, because that adds
-    // the partition.
-    if !header.has_producer_id() || (!enabled && !supports.add_partition()) {
-        return;
-    }
-
-    let beginning = Beginning {
-        producer_id: header.producer_id,
-        producer_epoch: header.producer_epoch,
-        base_sequence: header.base_sequence,
-        supports_epoch_bump: supports.add_partition(),
-    };
-    let context = call.context.clone();
-    let transactional_id = transactional_id.clone();
-    let partition = (replica.name.clone(), replica.id.topic_id);
-    // `ended_by` is the epoch of the coordinator that has ended the producer's last transaction in
-    // this partition.
-    let verify = Box::new(move |ended_by| -> Verified {
-        Box::pin(async move {
-            add_or_verify_with_retries(
-                &context,
-                &transactional_id,
-                &beginning,
-                partition,
-                supports,
-                ended_by,
-            )
-            .await
-        })
-    });
-    append.transaction = Some(Box::new(Transactional { beginning, verify }));
+    let partition = (replica.name.topic.as_str(), replica.id.topic_id, replica.id.partition);
+    sequence.is_some_and(|batch| refused_batches::may_overtake(call, partition, batch))
 }
 
 /// Encodes the response if all batches were written. It has only offsets, and is written by hand

@@ -39,7 +39,8 @@ pub(super) fn when_granted(
     )]
     let mut starting = Box::pin(async move {
         let grants = check_all(&call, &request).await;
-        call.session.is_long.store(false, Ordering::Relaxed);
+        // `start` passes the batches on, or else blocks the next request itself.
+        call.session.blocks_next_request.store(false, Ordering::Relaxed);
         start(call, request, &grants)
     });
 
@@ -48,8 +49,14 @@ pub(super) fn when_granted(
     if let Poll::Ready(started) = starting.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         return started;
     }
-    session.is_long.store(true, Ordering::Relaxed);
-    Box::pin(async move { starting.await.await })
+
+    // The policy server must be asked. The connection starts no further request until `starting`
+    // has its decisions, and clears this flag.
+    session.blocks_next_request.store(true, Ordering::Relaxed);
+    Box::pin(async move {
+        let response = starting.await;
+        response.await
+    })
 }
 
 /// The headers of the request's batches that are in a transaction.

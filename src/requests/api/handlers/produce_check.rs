@@ -30,7 +30,7 @@ pub(super) enum Check {
     /// The batch is ready to be appended, or is rejected.
     Done(Result<Validated, Rejected>),
     /// The check needs data from the schema registry.
-    Lacks(Lack),
+    NeedsSchemas(Lack),
     /// The check is expensive, and must run on another thread: see [`on_other_thread`].
     Heavy(Arc<Replica>),
 }
@@ -114,7 +114,7 @@ fn check(
         has_latest_schemas,
         &mut lack,
     );
-    lack.map_or(Check::Done(checked), Check::Lacks)
+    lack.map_or(Check::Done(checked), Check::NeedsSchemas)
 }
 
 /// Counts a refused batch and its size in the metrics.

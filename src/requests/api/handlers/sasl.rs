@@ -47,7 +47,7 @@ pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> 
 
     // A failed handshake closes the connection, unless it needs no SASL or is still authenticated.
     let closes = begun.is_err() && !authentication.is_open(Instant::now());
-    Ok(Box::pin(std::future::ready(if closes { last(answer) } else { answer })))
+    Ok(Box::pin(std::future::ready(if closes { then_close(answer) } else { answer })))
 }
 
 /// Handles SaslAuthenticate, which carries one message of the selected mechanism.
@@ -64,14 +64,18 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
             Ok(Progress::Failed(failure)) => {
                 // The delay slows down guessing. `last` closes the connection after the answer.
                 tokio::time::sleep(failure_delay(&call.session)).await;
-                return last(refused(&call, ErrorCode::SaslAuthenticationFailed, failure.told));
+                return then_close(refused(
+                    &call,
+                    ErrorCode::SaslAuthenticationFailed,
+                    failure.told,
+                ));
             }
             // No exchange is under way. Only a client that is logged in keeps its connection.
             Err(code) => {
                 let why = "SaslAuthenticate request received after successful authentication";
                 let answer = refused(&call, code, why.to_owned());
                 let closes = !call.session.authentication.is_open(Instant::now());
-                return if closes { last(answer) } else { answer };
+                return if closes { then_close(answer) } else { answer };
             }
         };
 
@@ -94,7 +98,7 @@ fn refused(call: &Call, code: ErrorCode, message: String) -> Answer {
 }
 
 /// Handles a bare SASL frame (after SaslHandshake v0). An error can only be reported by closing the connection.
-pub(in crate::api) fn bare(
+pub(in crate::api) fn handle_bare_message(
     context: &Arc<Context>,
     session: &Arc<Session>,
     message: Bytes,
@@ -149,7 +153,7 @@ fn failure_delay(session: &Session) -> Duration {
 }
 
 /// Makes the connection close after this answer.
-pub(super) fn last(answer: Answer) -> Answer {
+pub(super) fn then_close(answer: Answer) -> Answer {
     match answer {
         Answer::Frame(outgoing) => Answer::Last(outgoing),
         other => other,

@@ -21,7 +21,7 @@ use vltava_runtime::turns::pause_if_due;
 
 /// The fields of a response beside its partitions.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::api) struct Frame {
+pub(in crate::api) struct ResponseFields {
     pub(in crate::api) throttle_time_ms: i32,
     pub(in crate::api) lock_timeout_ms: i32,
 }
@@ -74,10 +74,10 @@ impl Leaders {
 type Row = (PartitionData, Vec<RecordsSlice>);
 
 /// Encodes the response, with a row for each partition that was read (`taken`) or that had
-/// acknowledgements (`applied`). `frame` has the response's top-level fields.
+/// acknowledgements (`applied`). `fields` has the response's top-level fields.
 pub(in crate::api) async fn build(
     call: &Call,
-    frame: Frame,
+    fields: ResponseFields,
     taken: Vec<Taken>,
     applied: &[Applied],
 ) -> Answer {
@@ -110,7 +110,7 @@ pub(in crate::api) async fn build(
         data.acknowledge_error_message = applied.message();
     }
 
-    match encode(call.head(), frame, topics, &leaders.endpoints(call)).await {
+    match encode(call.head(), fields, topics, &leaders.endpoints(call)).await {
         Ok(outgoing) => Answer::Frame(outgoing),
         Err(error) => {
             tracing::error!(version = call.version, %error, "share fetch response cannot be encoded");
@@ -124,16 +124,16 @@ pub(in crate::api) async fn build(
 /// response names.
 async fn encode(
     head: Head,
-    frame: Frame,
+    fields: ResponseFields,
     topics: BTreeMap<TopicId, BTreeMap<i32, Row>>,
     nodes: &[NodeEndpoint],
 ) -> Result<Outgoing, EncodeError> {
     let mut rope = Rope::begin::<ShareFetchRequest>(head, [])?;
     let version = head.version;
-    rope.writer.i32(frame.throttle_time_ms);
+    rope.writer.i32(fields.throttle_time_ms);
     rope.writer.i16(0); // error code
     None::<String>.write(&mut rope.writer, version)?; // error message
-    rope.writer.i32(frame.lock_timeout_ms);
+    rope.writer.i32(fields.lock_timeout_ms);
 
     rope.count(topics.len());
     for (id, rows) in topics {
@@ -228,10 +228,10 @@ mod tests {
         let nodes =
             [NodeEndpoint { node_id: 7, host: "there".into(), port: 9, ..Default::default() }];
         for version in [1, 2] {
-            let frame = Frame { throttle_time_ms: 5, lock_timeout_ms: 30_000 };
+            let fields = ResponseFields { throttle_time_ms: 5, lock_timeout_ms: 30_000 };
             let topics = BTreeMap::from([(topic_id, rows.clone())]);
             let outgoing =
-                encode(Head { version, correlation_id: 1 }, frame, topics, &nodes).await.unwrap();
+                encode(Head { version, correlation_id: 1 }, fields, topics, &nodes).await.unwrap();
             let mut bytes = outgoing.head.to_vec();
             for part in outgoing.tail {
                 let Part::Bytes(more) = part else { panic!("small records are copied") };

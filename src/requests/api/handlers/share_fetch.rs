@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::fetch;
 use super::share_acknowledge::{self, PartitionAcks};
-use super::share_answer::{self, Frame};
+use super::share_answer::{self, ResponseFields};
 use super::share_read::{self, Acquirer, FetchOptions, Taken};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
@@ -76,8 +76,10 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
 
     // Acquire records, unless the client is over its quota or only renews its locks.
     let settings = share_access::settings(call, &member);
-    let mut frame =
-        Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms.value };
+    let mut frame = ResponseFields {
+        throttle_time_ms: 0,
+        lock_timeout_ms: settings.record_lock_duration_ms.value,
+    };
     let mut taken = Vec::new();
     if let Some(throttle_ms) = fetch::throttle_if_over_quota(call) {
         frame.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);

@@ -39,7 +39,9 @@ pub(crate) async fn handle(
         Ok(ShareReply::Heartbeat { response, initialize: to_initialize }) => {
             if let Some(request) = to_initialize {
                 let context = call.context.clone();
-                task::spawn(async move { initialize(&context, request, Unit::Topic).await });
+                task::spawn(
+                    async move { initialize(&context, request, FailureScope::Topic).await },
+                );
             }
             response
         }
@@ -78,7 +80,7 @@ pub(in crate::api) async fn ask(
 
 /// The unit in which an initialization of share state succeeds or fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::api) enum Unit {
+pub(in crate::api) enum FailureScope {
     /// All partitions of a topic together: the same rule determines their start offsets.
     Topic,
     /// Each partition succeeds or fails alone, because its start offset was chosen individually.
@@ -86,11 +88,11 @@ pub(in crate::api) enum Unit {
 }
 
 /// Has the share coordinator initialize the state of partitions, and tells the group the result.
-/// `unit` says whether each partition succeeds or fails alone, or all of a topic together.
+/// `scope` says whether each partition succeeds or fails alone, or all of a topic together.
 pub(in crate::api) async fn initialize(
     context: &Context,
     request: InitializeShareGroupStateRequest,
-    unit: Unit,
+    scope: FailureScope,
 ) -> InitializeShareGroupStateResponse {
     let group_id = request.group_id.clone();
     // All partitions of a request have the same epoch.
@@ -98,7 +100,7 @@ pub(in crate::api) async fn initialize(
     let epoch = first_partition.map_or(0, |partition| partition.state_epoch);
     let response = context.share_persister.initialize(request).await;
 
-    let mut outcome = outcome(epoch, &response, unit);
+    let mut outcome = outcome(epoch, &response, scope);
     if !outcome.refused.is_empty() {
         let refused = outcome
             .refused
@@ -127,12 +129,17 @@ pub(in crate::api) async fn initialize(
 }
 
 /// Sorts the partitions of `response` into those that are initialized and those that are refused.
-fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit) -> Outcome {
+fn outcome(
+    epoch: i32,
+    response: &InitializeShareGroupStateResponse,
+    scope: FailureScope,
+) -> Outcome {
     let mut outcome = Outcome { epoch, ..Outcome::default() };
     for topic in &response.results {
         let is_whole = topic.partitions.iter().all(|partition| partition.error_code == 0);
         for partition in &topic.partitions {
-            let is_begun = is_whole || (unit == Unit::Partition && partition.error_code == 0);
+            let is_begun =
+                is_whole || (scope == FailureScope::Partition && partition.error_code == 0);
             let results = if is_begun { &mut outcome.initialized } else { &mut outcome.refused };
             results.entry(topic.topic_id).or_default().insert(partition.partition);
         }
@@ -209,11 +216,11 @@ mod tests {
             topic(2, &[ErrorCode::None]),
         ];
         let response = InitializeShareGroupStateResponse { results, ..Default::default() };
-        let begun = |unit| {
-            let begun = outcome(3, &response, unit).initialized.into_iter();
+        let begun = |scope| {
+            let begun = outcome(3, &response, scope).initialized.into_iter();
             begun.map(|(id, partitions)| (id.as_bytes()[0], partitions)).collect::<Vec<_>>()
         };
-        assert_eq!(begun(Unit::Topic), [(2, [0].into())]);
-        assert_eq!(begun(Unit::Partition), [(1, [0].into()), (2, [0].into())]);
+        assert_eq!(begun(FailureScope::Topic), [(2, [0].into())]);
+        assert_eq!(begun(FailureScope::Partition), [(1, [0].into()), (2, [0].into())]);
     }
 }

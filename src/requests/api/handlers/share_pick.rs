@@ -27,8 +27,8 @@ const BATCHES_MAX: usize = 10_000;
 /// The records that a member has acquired, and their batches.
 type Picked = (Vec<AcquiredRecords>, Cleared<Vec<RecordsSlice>>);
 
-/// Acquires records from the batches of `read` for `member`, within the limits in `order`. Returns
-/// the acquired ranges, and the batches that contain them.
+/// Acquires records from the batches of `read` for `member`, within `limits`. Returns the acquired
+/// ranges, and the batches that contain them. `Cleared` marks data that the member may see.
 ///
 /// The batches are offered to the share partition in portions, each with about as many available
 /// records as the member may take, until a portion yields records.
@@ -36,56 +36,80 @@ pub(in crate::api) fn pick(
     share: &Arc<SharePartition>,
     member: &Member,
     read: &Cleared<&Read>,
-    mut order: AcquireLimits,
+    mut limits: AcquireLimits,
 ) -> Result<Picked, Error> {
-    let mut aborted = Withheld::new(read.aborted_transactions());
-    let mut walk = BatchWalk::new(read.slices());
-    let mut seen: Vec<PlacedBatch> = Vec::new();
+    let mut portions = Portions {
+        share,
+        aborted: Withheld::new(read.aborted_transactions()),
+        walk: BatchWalk::new(read.slices()),
+        walked: Vec::new(),
+        records_wanted: limits.records_max.min(share.in_flight_max()),
+        first_untouched: share.first_untouched_offset(),
+    };
+
     let mut acquired: Vec<AcquiredRecords> = Vec::new();
-    let enough = order.records_max.min(share.in_flight_max());
-    let first_undelivered = share.first_untouched_offset();
-
-    while acquired.is_empty() && seen.len() < BATCHES_MAX {
-        // Collect the next portion. Once it has some records, a long run of batches without
-        // available records ends it.
-        let mut fetched = Vec::new();
-        let mut offered = 0;
-        let mut unavailable_batches = 0;
-        while offered < enough
-            && (offered == 0 || unavailable_batches < UNAVAILABLE_BATCHES_MAX)
-            && seen.len() < BATCHES_MAX
-            && let Some(batch) = walk.next_batch()?
-        {
-            let base = batch.header.base_offset;
-            let last = batch.header.last_offset();
-            let is_aborted = aborted.has(&batch.header);
-            let available = if is_aborted {
-                0
-            } else if base >= first_undelivered {
-                // These records were never delivered, so there is no need to ask the share partition about each batch.
-                usize::try_from(last - base + 1).unwrap_or(0)
-            } else {
-                share.available(base, last)
-            };
-            offered += available;
-            unavailable_batches = if available == 0 { unavailable_batches + 1 } else { 0 };
-            fetched.push(FetchedBatch { base, last, is_aborted });
-            seen.push(batch);
-        }
-
-        let Some(last) = fetched.last().map(|batch| batch.last) else { break };
-        acquired = share.acquire(&member.id, &fetched, &order);
+    while acquired.is_empty() {
+        let portion = portions.next_portion()?;
+        let Some(last) = portion.last().map(|batch| batch.last) else { break };
+        acquired = share.acquire(&member.id, &portion, &limits);
         // Other members may hold all these records, and later ones may be available.
-        order.from = last + 1;
-        // Give up if the share partition does not point beyond this portion: it has as many records
-        // in flight as it may, or wants earlier ones to be read first.
+        limits.from = last + 1;
+        // Later portions are of no use if the share partition has as many records in flight as it
+        // may, or wants earlier records to be read first.
         if acquired.is_empty() && share.next_fetch_offset().is_none_or(|next| next <= last) {
             break;
         }
     }
 
-    let slices = batches_with_acquired(read, seen, &acquired);
+    let slices = batches_with_acquired(read, portions.walked, &acquired);
     Ok((acquired, slices))
+}
+
+/// Divides the batches of a read into the portions that [`pick`] offers to the share partition.
+struct Portions<'a> {
+    share: &'a SharePartition,
+    aborted: Withheld,
+    walk: BatchWalk<'a>,
+    /// Where the batches of all portions so far are stored.
+    walked: Vec<PlacedBatch>,
+    /// The number of available records that completes a portion.
+    records_wanted: usize,
+    /// No record from this offset on was ever delivered.
+    first_untouched: i64,
+}
+
+impl Portions<'_> {
+    /// Returns the offset ranges of the next batches. The result is empty at the end of the read,
+    /// and after [`BATCHES_MAX`] batches.
+    fn next_portion(&mut self) -> Result<Vec<FetchedBatch>, Error> {
+        let mut portion = Vec::new();
+        let mut available_records = 0;
+        let mut unavailable_batches = 0;
+        while available_records < self.records_wanted && self.walked.len() < BATCHES_MAX {
+            // Once the portion has some records, a long run of batches without any ends it.
+            if available_records > 0 && unavailable_batches >= UNAVAILABLE_BATCHES_MAX {
+                break;
+            }
+            let Some(batch) = self.walk.next_batch()? else { break };
+
+            let base = batch.header.base_offset;
+            let last = batch.header.last_offset();
+            let is_aborted = self.aborted.has(&batch.header);
+            let available = if is_aborted {
+                0
+            } else if base >= self.first_untouched {
+                // These records were never delivered, so there is no need to ask the share partition about each batch.
+                usize::try_from(last - base + 1).unwrap_or(0)
+            } else {
+                self.share.available(base, last)
+            };
+            available_records += available;
+            unavailable_batches = if available == 0 { unavailable_batches + 1 } else { 0 };
+            portion.push(FetchedBatch { base, last, is_aborted });
+            self.walked.push(batch);
+        }
+        Ok(portion)
+    }
 }
 
 /// Selects the batches that contain acquired records.
@@ -105,36 +129,37 @@ fn batches_with_acquired(
 /// delay, an order by key, priorities or a filter. Such a group must look into the batches. Returns
 /// the acquired ranges, and the batches that contain them.
 ///
-/// The share partition is offered as many records as may be in flight.
+/// The share partition chooses among the first batches, with as many records as may be in flight.
 pub(in crate::api) async fn select(
     share: &Arc<SharePartition>,
     member: &Member,
     read: &Cleared<&Read>,
-    order: AcquireLimits,
+    limits: AcquireLimits,
     selection: Arc<Selection>,
 ) -> Result<Picked, Error> {
     let mut aborted = Withheld::new(read.aborted_transactions());
     let mut walk = BatchWalk::new(read.slices());
-    let mut seen = Vec::new();
-    let mut fetched = Vec::new();
-    let mut offered = 0;
-    let offered_max = share.in_flight_max();
-    while offered < offered_max
+    // Two lists of the same batches: where they are stored, and their offsets for the share partition.
+    let mut placed = Vec::new();
+    let mut candidates = Vec::new();
+    let mut records = 0;
+    let records_max = share.in_flight_max();
+    while records < records_max
         && let Some(batch) = walk.next_batch()?
     {
         let base = batch.header.base_offset;
         let last = batch.header.last_offset();
-        offered += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
-        fetched.push(FetchedBatch { base, last, is_aborted: aborted.has(&batch.header) });
-        seen.push(batch);
+        records += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
+        candidates.push(FetchedBatch { base, last, is_aborted: aborted.has(&batch.header) });
+        placed.push(batch);
     }
 
     // Decompress the batches that the share partition has not examined yet, on another thread if
     // they are large.
-    let unexamined: Vec<PlacedBatch> = seen
+    let unexamined: Vec<PlacedBatch> = placed
         .iter()
-        .zip(share.needs_inspection(&fetched))
-        .filter(|(_, is_unknown)| *is_unknown)
+        .zip(share.needs_inspection(&candidates))
+        .filter(|(_, is_unexamined)| *is_unexamined)
         .map(|(batch, _)| *batch)
         .collect();
     let bytes: usize = unexamined.iter().map(|batch| batch.header.size_in_bytes()).sum();
@@ -149,8 +174,8 @@ pub(in crate::api) async fn select(
         examine()?
     };
 
-    let acquired = share.select(&member.id, &fetched, examined, &order);
-    let slices = batches_with_acquired(read, seen, &acquired);
+    let acquired = share.select(&member.id, &candidates, examined, &limits);
+    let slices = batches_with_acquired(read, placed, &acquired);
     Ok((acquired, slices))
 }
 

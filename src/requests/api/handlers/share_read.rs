@@ -200,25 +200,27 @@ pub(in crate::api) async fn take(
     }
 
     let mut remote = RemoteReads::default();
+    // The first round tries to fill the response from the backlog of the first partition alone,
+    // provided that the client accepts a response with a single record.
     let mut tries_backlog = options.is_eager();
 
     loop {
         let mut attempts = open(call, acquirer, partitions, deadline).await;
         let shares: Vec<_> =
             attempts.iter().filter_map(|attempt| attempt.open_share().cloned()).collect();
-        // Subscribes before reading, so that no change is missed in between.
+        // Subscribe before reading, so that no change is missed in between. Each step takes long if
+        // there are many partitions, so other tasks get a turn between the steps.
         pause_if_due().await;
         let changes = Changes::subscribe(&shares, options).await;
         pause_if_due().await;
 
-        // The first round tries to fill the response from the backlog of the first partition alone,
-        // provided that the client accepts a response with a single record (`is_eager`).
         let is_backlog = std::mem::take(&mut tries_backlog)
             && read_backlog(call, &mut attempts[0], options).await;
         let is_enough = is_backlog || read_all(call, &mut attempts, options, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
+        let is_time_to_acquire = is_enough || is_over;
 
-        if (is_enough || is_over) && !(acquirer.is_awaited)() {
+        if is_time_to_acquire && !(acquirer.is_awaited)() {
             // The member no longer waits for this response, so nothing is acquired. Its records
             // would count as delivered, and many such members would exhaust their delivery limit.
             drop(changes);
@@ -229,22 +231,19 @@ pub(in crate::api) async fn take(
             return Some(Vec::new());
         }
 
-        if is_enough || is_over {
+        if is_time_to_acquire {
             let taken = acquire_all(call, acquirer.member, &mut attempts, options).await;
             let has_records = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
             // The shortcut has brought nothing, so read all partitions.
             if is_backlog && !has_records {
                 continue;
             }
-            // As in Kafka, a share partition that cannot be opened does not end the wait: its error
-            // is sent with the other partitions' records.
-            if is_over
-                || has_records
-                || options.min_bytes == 0
-                || attempts.iter().any(Attempt::has_failed)
-            {
-                // Unsubscribes first, so that this member does not consume a wake-up that is meant for another.
+            // A log that cannot be read ends the wait. As in Kafka, a share partition that cannot be
+            // opened does not: its error is sent with the other partitions' records.
+            let has_read_error = attempts.iter().any(Attempt::has_failed);
+            if is_over || has_records || options.min_bytes == 0 || has_read_error {
                 pause_if_due().await;
+                // Unsubscribe first, so that this member does not consume a wake-up that is meant for another.
                 drop(changes);
                 wake_other_members(&attempts, &taken, options, is_backlog);
                 return Some(taken);
@@ -258,23 +257,43 @@ pub(in crate::api) async fn take(
             continue;
         }
 
-        // Wait for a change, a remote read, or the end of a pause.
-        let pause_end = attempts
+        // A partition whose records are withheld for a while is read again after that pause.
+        let wait_end = attempts
             .iter()
             .filter_map(|attempt| attempt.read.as_ref()?.withheld_until)
             .fold(deadline, Instant::min);
-        let mut has_news = false;
-        let mut changed = pin!(changes.next());
-        let next = poll_fn(|cx| {
-            let polled = changed.as_mut().poll(cx);
-            has_news = news.is_some_and(|news| news.poll_urgent(cx).is_ready());
-            if has_news { Poll::Ready(()) } else { polled }
-        });
-        deadline::until(pause_end, remote.ended_or(pin!(next))).await;
-        if has_news {
-            return None;
+        match wait(changes, &mut remote, news, wait_end).await {
+            AfterWait::ReadAgain => {}
+            AfterWait::OtherPartitionsChanged => return None,
         }
     }
+}
+
+/// What a member has found when its wait ends.
+enum AfterWait {
+    /// One of the partitions that it has read may have records, or the time is over.
+    ReadAgain,
+    /// Other partitions of its session have changed.
+    OtherPartitionsChanged,
+}
+
+/// Waits for one of `changes`, the end of a remote read, or a notification in `news`, but at most
+/// until `wait_end`.
+async fn wait(
+    changes: Changes<'_>,
+    remote: &mut RemoteReads,
+    news: Option<&News>,
+    wait_end: Instant,
+) -> AfterWait {
+    let mut has_news = false;
+    let mut changed = pin!(changes.next());
+    let next = poll_fn(|cx| {
+        let polled = changed.as_mut().poll(cx);
+        has_news = news.is_some_and(|news| news.poll_urgent(cx).is_ready());
+        if has_news { Poll::Ready(()) } else { polled }
+    });
+    deadline::until(wait_end, remote.ended_or(pin!(next))).await;
+    if has_news { AfterWait::OtherPartitionsChanged } else { AfterWait::ReadAgain }
 }
 
 /// Wakes another member for each partition in which this member may have left records. Where it has
@@ -392,7 +411,7 @@ async fn read_all(
     let bytes_each = (options.max_bytes / readable.max(1)).max(1);
     let limits = options.limits();
     let mut found_bytes = 0;
-    let mut is_urgent = false;
+    let mut ends_wait = false;
 
     for attempt in attempts {
         let Some(fetch_offset) = attempt.from else { continue };
@@ -415,13 +434,13 @@ async fn read_all(
                 continue;
             }
             found_bytes += read.bytes();
-            is_urgent |= read.bytes() > 0;
+            ends_wait |= read.bytes() > 0;
         }
         found_bytes += read.counted_bytes();
-        is_urgent |= read.error().is_some();
+        ends_wait |= read.error().is_some();
         attempt.read = Some(read);
     }
-    is_urgent || found_bytes >= options.min_bytes
+    ends_wait || found_bytes >= options.min_bytes
 }
 
 /// Acquires the records that were read, up to the record limit.
@@ -446,14 +465,14 @@ async fn acquire_all(
         let taken = match (&attempt.share, attempt.read.take()) {
             (Some(Err(code)), _) => unopened(attempt.id, *code),
             (Some(Ok(share)), Some(read)) if records_left > 0 => {
-                let order = AcquireLimits {
+                let limits = AcquireLimits {
                     from: attempt.from.unwrap_or(0),
                     records_max: records_left,
                     batch_size: options.batch_size,
                     is_strict: options.is_strict,
                 };
                 let (read, taken) =
-                    acquire(&mut reader_masks, share, member, attempt.id, read, order).await;
+                    acquire(&mut reader_masks, share, member, attempt.id, read, limits).await;
                 attempt.read = Some(read);
                 taken
             }
@@ -495,7 +514,7 @@ async fn acquire(
     member: &Member,
     id: TopicIdPartition,
     read: Read,
-    order: AcquireLimits,
+    limits: AcquireLimits,
 ) -> (Read, Taken) {
     // Retention has deleted the records. That is no failure: the group continues after them.
     if read.error() == Some(ErrorCode::OffsetOutOfRange) {
@@ -511,9 +530,9 @@ async fn acquire(
     // A group that selects records individually, for example by a filter, may have to look at more
     // records than the member takes.
     let offsets_max =
-        if share.selection().is_some() { share.in_flight_max() } else { order.records_max };
+        if share.selection().is_some() { share.in_flight_max() } else { limits.records_max };
     // Mask before acquiring, or records that cannot be served would use up their deliveries.
-    let cleared = match reader_masks.clear(id, &mut read, bytes_max, offsets_max).await {
+    let cleared = match reader_masks.mask(id, &mut read, bytes_max, offsets_max).await {
         Ok(cleared) => cleared,
         // The records cannot be masked at the moment. Share consumers fail on errors that they do
         // not know, so none is sent: the member waits, and the read is tried again after a pause.
@@ -525,8 +544,8 @@ async fn acquire(
     };
 
     let picked = match share.selection() {
-        Some(selection) => share_pick::select(share, member, &cleared, order, selection).await,
-        None => share_pick::pick(share, member, &cleared, order),
+        Some(selection) => share_pick::select(share, member, &cleared, limits, selection).await,
+        None => share_pick::pick(share, member, &cleared, limits),
     };
     let taken = match picked {
         Ok((acquired, slices)) => Taken { id, error: None, slices, acquired },

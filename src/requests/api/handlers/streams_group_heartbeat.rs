@@ -123,18 +123,20 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
         }
     }
 
-    // A replication factor of -1 leaves the choice to the broker. If the broker's own default is
-    // only 1, the factor stays -1, and the controller chooses.
+    // Where the application leaves the replication factor open (-1), this broker's default applies.
+    // That may be -1 too, and then the controller chooses.
     for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
         topic.replication_factor = call.context.config.load().added_replication_factor();
     }
     let mut request =
         CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };
-    let refused_by_rules = topic_rules::refuse_topics(&call.context, &mut request).await;
-    let asker = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
-    // The client's quota on new partitions applies. With the 0, it refuses in every version.
-    let asker = RequestContext { mutations: call.mutations(0), ..asker };
-    let response = forward::ask_for_client(call, request, asker)
+    let refused_by_rules = topic_rules::take_out_refused_topics(&call.context, &mut request).await;
+    // The client's quota on new partitions applies, and refuses them in every version of this API.
+    let strict_since_version = 0;
+    let own_context = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
+    let request_context =
+        RequestContext { mutations: call.mutations(strict_since_version), ..own_context };
+    let response = forward::ask_for_client(call, request, request_context)
         .await
         .map_err(|code| format!("Creation failed: {}.", code.message()))?;
 

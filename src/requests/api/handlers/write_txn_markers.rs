@@ -46,7 +46,7 @@ pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> Write
     // Only the client id tells a coordinator, also one of Kafka, from an administrator.
     let is_by_hand = request.markers.iter().all(|marker| !marker.transaction_result)
         && !call.client_id.as_deref().is_some_and(|id| id.starts_with("broker-"));
-    let response = write_if(&call.context, granted, request).await;
+    let response = write_if_granted(&call.context, granted, request).await;
     if is_by_hand {
         record_aborts(&call, &response);
     }
@@ -83,12 +83,12 @@ pub(in crate::api) async fn write(
     context: &Context,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    write_if(context, Ok(()), request).await
+    write_if_granted(context, Ok(()), request).await
 }
 
 /// Writes the markers of `request` to their partitions, and waits a limited time for them to be
 /// replicated. If the permission is not `granted`, each partition gets that error instead.
-async fn write_if(
+async fn write_if_granted(
     context: &Context,
     granted: Result<(), ErrorCode>,
     request: WriteTxnMarkersRequest,

@@ -152,7 +152,7 @@ fn request<R: Request>(subject: &Subject) -> Option<R> {
 }
 
 /// Whether the client expects a response.
-pub(super) fn is_answered(subject: &Subject) -> bool {
+pub(super) fn expects_response(subject: &Subject) -> bool {
     request::<produce::ProduceRequest>(subject).is_none_or(|request| request.acks != 0)
 }
 
@@ -193,7 +193,7 @@ fn refuse_as<R: Refusable>(
     code: ErrorCode,
 ) -> Result<Pending, Refusal> {
     let call = &subject.call;
-    let is_answered = is_answered(&subject);
+    let expects_response = expects_response(&subject);
     let mut failed = decode::<R>(call, subject.reader.clone())?;
     let head = call.head();
     let is_target = is_target(call, rule);
@@ -220,7 +220,7 @@ fn refuse_as<R: Refusable>(
         };
         // Without a response, an error can only be reported by closing the connection.
         let Some(mut response) = response else { return Answer::Close };
-        if !is_answered {
+        if !expects_response {
             return Answer::Close;
         }
         failed.refuse(code.code(), head.version, &mut response);

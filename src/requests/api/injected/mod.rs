@@ -93,28 +93,28 @@ impl Subject {
         if let Some(verdict) = self.find_verdict(false) {
             return self.apply(verdict, None);
         }
-        let working = self.handle()?;
-        Ok(self.watch(working))
+        let handler = self.start_handler()?;
+        Ok(self.watch(handler))
     }
 
     /// Starts the handler. It gets the original call, which measures time, and `self` keeps a copy.
-    fn handle(&mut self) -> Result<Pending, Refusal> {
+    fn start_handler(&mut self) -> Result<Pending, Refusal> {
         let copy = self.call.copy();
         (self.row.serve)(std::mem::replace(&mut self.call, copy), self.reader.clone())
     }
 
-    /// Runs the handler `working`, and applies rules that are added while it waits. They are
+    /// Runs `handler`, and applies rules that are added while it waits. They are
     /// checked before the handler continues, so a ShareFetch that fails has acquired no records.
-    fn watch(self, mut working: Pending) -> Pending {
+    fn watch(self, mut handler: Pending) -> Pending {
         Box::pin(async move {
             let outcome = poll_fn(|cx| match self.find_verdict(true) {
                 Some(verdict) => Poll::Ready(Err(verdict)),
-                None => working.as_mut().poll(cx).map(Ok),
+                None => handler.as_mut().poll(cx).map(Ok),
             })
             .await;
             match outcome {
                 Ok(answer) => answer,
-                Err(verdict) => finish(self.apply(verdict, Some(working))).await,
+                Err(verdict) => finish(self.apply(verdict, Some(handler))).await,
             }
         })
     }
@@ -129,13 +129,14 @@ impl Subject {
         // long poll, which only waits.
         let can_fail = !has_begun || super::LONG_POLLS.contains(&key);
 
-        for hit in self.rules.candidates(key) {
-            let rule = &hit.rule;
+        for candidate in self.rules.candidates(key) {
+            let rule = &candidate.rule;
+            let is_for_client = rule.client.as_deref().is_none_or(|wanted| wanted == client);
+            let lets_request_take_effect = matches!(rule.action, Action::Lose | Action::Delay(_));
             // A request that a rule has delayed is checked again, but only against later rules.
-            let is_eligible = rule.client.as_deref().is_none_or(|wanted| wanted == client)
-                && (can_fail || matches!(rule.action, Action::Lose | Action::Delay(_)))
-                && self.delayed_by.as_ref().is_none_or(|delay| delay.is_followed_by(&hit));
-            if !is_eligible {
+            let is_next =
+                self.delayed_by.as_ref().is_none_or(|delay| delay.is_followed_by(&candidate));
+            if !(is_for_client && (can_fail || lets_request_take_effect) && is_next) {
                 continue;
             }
 
@@ -148,39 +149,39 @@ impl Subject {
                 continue;
             }
 
-            // A client that has gone would never see the fault, so it must not use up one of the
-            // rule's `times`. `count` uses one up, and tells whether any was left.
-            let applies = if peer::has_gone(&self.call.session) && errors::is_answered(self) {
-                rule.times.is_none()
-            } else {
-                hit.count()
-            };
+            // A rule with `times` hits only so many requests. A client that has gone would never
+            // see the fault, so its request is hit only by a rule without that limit.
+            let goes_unseen = peer::has_gone(&self.call.session) && errors::expects_response(self);
+            let applies = if goes_unseen { rule.times.is_none() } else { candidate.try_use() };
             if applies {
-                return Some(Verdict::Hit(hit));
+                return Some(Verdict::Hit(candidate));
             }
         }
         None
     }
 
     /// Gives the request the fault of the rule that has matched it: an error, a lost response, a
-    /// dropped request or a delay. `working` is the request's handler, if that has already begun.
-    fn apply(mut self, verdict: Verdict, working: Option<Pending>) -> Result<Pending, Refusal> {
-        // The other verdict is that the client must send a full fetch first.
-        let Verdict::Hit(hit) = verdict else {
-            return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
+    /// dropped request or a delay. `handler` is the request's handler, if that has already begun.
+    fn apply(mut self, verdict: Verdict, handler: Option<Pending>) -> Result<Pending, Refusal> {
+        let hit = match verdict {
+            Verdict::Hit(hit) => hit,
+            // The rule is for a topic, and can only be matched against a fetch that names them all.
+            Verdict::NeedsFullFetch => {
+                return Ok(Box::pin(std::future::ready(errors::end_fetch_session(&self.call))));
+            }
         };
         let api = self.row.key.name();
         tracing::info!(rule = hit.id, api, "a rule of the test applies to a request");
 
         let session = self.call.session.clone();
-        let is_new = working.is_none();
+        let is_unstarted = handler.is_none();
         let answer: Pending = match hit.rule.action {
             Action::Error(code) => return errors::refuse(self, &hit.rule, code),
             Action::Lose => {
                 // The request takes effect, but the connection closes instead of the response.
-                let working = working.map_or_else(|| self.handle(), Ok)?;
+                let handler = handler.map_or_else(|| self.start_handler(), Ok)?;
                 Box::pin(async move {
-                    working.await;
+                    handler.await;
                     Answer::Close
                 })
             }
@@ -197,19 +198,18 @@ impl Subject {
                 // later rules may still apply to it.
                 self.hold(time, || hit.has_rule()).await;
                 self.delayed_by = Some(hit);
-                if let Some(working) = working {
-                    return self.watch(working).await;
+                if let Some(handler) = handler {
+                    return self.watch(handler).await;
                 }
-                // Undo what is set below: the connection may start its next request.
-                self.call.session.is_long.store(false, Ordering::Relaxed);
+                // The request starts now, so the next one can no longer overtake it.
+                self.call.session.blocks_next_request.store(false, Ordering::Relaxed);
                 finish(self.start()).await
             }),
         };
 
-        // If the handler had not begun, `is_long` keeps the connection from starting its next
-        // request. A later Produce request must not overtake this one, nor use up a rule's `times`
-        // behind a lost response.
-        session.is_long.fetch_or(is_new, Ordering::Relaxed);
+        // A later Produce request must not overtake a request that has not started. It must not
+        // start behind a lost response either, where it would use up a rule's limited hits.
+        session.blocks_next_request.fetch_or(is_unstarted, Ordering::Relaxed);
         Ok(answer)
     }
 

@@ -48,7 +48,7 @@ impl Hit {
 
     /// Counts the hit. Returns `false` if another request has taken the last hit, or the rule has
     /// just been removed.
-    pub(super) fn count(&self) -> bool {
+    pub(super) fn try_use(&self) -> bool {
         let number = OpenOptions::new().append(true).open(&self.counter).and_then(|mut counter| {
             counter.write_all(b".")?;
             counter.stream_position()
@@ -151,8 +151,9 @@ mod tests {
         let words = ["Produce", "lose", "times=100"].map(str::to_owned);
         let rules = Rules::new(dir.path());
         rules.add(1, &Rule::parse(&words).expect("a rule")).expect("added");
-        let node =
-            || (0..100).flat_map(|_| rules.candidates(ApiKey::Produce)).filter(Hit::count).count();
+        let node = || {
+            (0..100).flat_map(|_| rules.candidates(ApiKey::Produce)).filter(Hit::try_use).count()
+        };
         let hits: usize = std::thread::scope(|scope| {
             let nodes: Vec<_> = (0..4).map(|_| scope.spawn(node)).collect();
             nodes.into_iter().map(|node| node.join().expect("it ends")).sum()

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::details::Parts;
+use super::details::MaskRules;
 use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
@@ -68,12 +68,12 @@ pub(super) fn offsets_in(header: &BatchHeader) -> usize {
 /// Masks the batches in `stored`, up to the first that exceeds `bounds` or cannot be masked. The
 /// error of such a batch is in the result's `stop`.
 ///
-/// `masker` masks single values by their schemas. `parts` says what this reader may see of keys,
+/// `masker` masks single values by their schemas. `rules` says what this reader may see of keys,
 /// values and headers. `origin_of` tells where the batch at an offset has come from: a batch that a
 /// mirror has copied has the schema ids of its source cluster.
 pub(super) fn rewrite<'m>(
     masker: &mut Masker<'m>,
-    parts: &Parts,
+    rules: &MaskRules,
     stored: &[u8],
     bounds: Bounds,
     origin_of: impl Fn(Offset) -> Option<Origin<'m>>,
@@ -81,7 +81,7 @@ pub(super) fn rewrite<'m>(
     let mut rewritten =
         Rewritten { bytes: Vec::with_capacity(stored.len()), ..Rewritten::default() };
     let mut work =
-        Work { masker, parts, key: Vec::new(), value: Vec::new(), unpacked: 0, is_changed: false };
+        Work { masker, rules, key: Vec::new(), value: Vec::new(), unpacked: 0, is_changed: false };
     let mut offsets = 0;
 
     for batch in split(stored) {
@@ -169,7 +169,7 @@ impl<'a> HeaderIds<'a> {
 /// The state of one rewrite, with the buffers that its records reuse.
 struct Work<'a, 'm> {
     masker: &'a mut Masker<'m>,
-    parts: &'a Parts,
+    rules: &'a MaskRules,
     /// The current record's key with its pseudonyms.
     key: Vec<u8>,
     /// The masked value of the current record.
@@ -253,7 +253,7 @@ impl Work<'_, '_> {
 
         // If the topic lists the headers that may be shown, every record counts as changed.
         // Otherwise the mark would reveal whether a record had an unlisted header.
-        let is_more_than_value = is_key_changed || self.parts.headers != Approval::All;
+        let is_more_than_value = is_key_changed || self.rules.headers != Approval::All;
         // `extent` becomes the value of the mark. A value is `Emptied` if it has no known schema or
         // does not fit it, and `Withheld` if it cannot be masked yet. Most readers must then wait,
         // but the writer of a table may accept an empty value with a special mark.
@@ -267,14 +267,14 @@ impl Work<'_, '_> {
             (Masked::Changed, true) => (Some(&self.value[..]), b"record"),
             (Masked::Emptied, false) => (Some(&[][..]), b"value"),
             (Masked::Emptied, true) => (Some(&[][..]), b"record,value"),
-            (Masked::Withheld, _) if self.parts.marks_withheld => (Some(&[][..]), tables::WITHHELD),
+            (Masked::Withheld, _) if self.rules.marks_withheld => (Some(&[][..]), tables::WITHHELD),
             (Masked::Withheld, _) => return Err(self.refusal()),
         };
 
         let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(extent) };
         // Drop a mark that the producer has written, and the headers that may not be shown.
         let others = record.headers.filter(|header| {
-            header.key != mark.key && (!is_more_than_value || self.parts.shows_header(header.key))
+            header.key != mark.key && (!is_more_than_value || self.rules.shows_header(header.key))
         });
         let headers: SmallVec<[RecordHeader<'_>; 8]> = others.chain([mark]).collect();
         let key = if is_key_changed { Some(&self.key[..]) } else { record.key };
@@ -317,13 +317,14 @@ impl Work<'_, '_> {
     }
 
     /// Masks the record's key. Returns whether it was replaced by a key with pseudonyms, which is
-    /// then in `self.key`.
+    /// then in the buffer `self.key`.
     ///
     /// `id` is the last header with the key's schema id, and `has_earlier_ids` tells whether the
     /// record has several such headers.
     ///
     /// # Errors
-    /// The key has a field to mask, and there is no pseudonym for it. A key is never emptied.
+    /// The key has a field to mask, and there is no pseudonym for it. Unlike a value, such a key is
+    /// not served empty.
     fn mask_key(
         &mut self,
         record: &Record<'_>,
@@ -333,36 +334,41 @@ impl Work<'_, '_> {
         let Some(key) = record.key else { return Ok(false) };
         self.key.clear();
 
-        // If the topic gives its keys a tag, they have no schema, and each is replaced as a whole
-        // by a pseudonym: a number for a key that is a number of eight bytes, and otherwise a text.
-        if let Some(tag) = self.parts.key_tag {
-            let pseudonyms = self.masker.pseudonyms(tag);
-            if self.parts.are_keys_numbers
-                && let Ok(bytes) = key.try_into()
-            {
-                let number = i64::from_be_bytes(bytes);
-                self.key.extend(pseudonyms.number(number.into()).to_be_bytes());
-            } else {
-                self.key.extend(pseudonyms.text(key));
-            }
+        // A topic's settings can declare that its keys have no schema, and are sensitive as a whole.
+        if let Some(tag) = self.rules.key_tag {
+            self.replace_whole_key(key, tag);
             return Ok(true);
         }
 
-        // The key needs masking if its schema has a hidden field, or if the topic lists the fields
-        // of keys that may be shown.
-        let needs_masking =
-            self.masker.key_is_hidden(id, key) || self.parts.fields.keys != Approval::All;
-        // A reader might decode the key by an earlier header, whose schema may mask other fields.
-        if has_earlier_ids
+        let has_hidden_field = self.masker.key_is_hidden(id, key);
+        // A reader might decode the key by an earlier header, whose schema may hide other fields.
+        let is_unsafe_by_earlier_id = has_earlier_ids
             && has_unsafe_id(record, KEY_HEADER, |other| {
                 Some(other) != id && self.masker.earlier_key_is_hidden(other, key)
-            })
+            });
+        if is_unsafe_by_earlier_id {
+            return Err(self.refusal());
+        }
+
+        let shows_only_listed_fields = self.rules.fields.keys != Approval::All;
+        if !has_hidden_field && !shows_only_listed_fields {
+            return Ok(false);
+        }
+        let is_masked = self.masker.key(id, key, &mut self.key);
+        if is_masked { Ok(true) } else { Err(self.refusal()) }
+    }
+
+    /// Writes the pseudonym of `key` to `self.key`: a number for a key that is a number of eight
+    /// bytes, and otherwise a text. `tag` is the index of the tag whose secret makes the pseudonym.
+    fn replace_whole_key(&mut self, key: &[u8], tag: usize) {
+        let pseudonyms = self.masker.pseudonyms(tag);
+        if self.rules.are_keys_numbers
+            && let Ok(bytes) = key.try_into()
         {
-            return Err(self.refusal());
+            let number = i64::from_be_bytes(bytes);
+            self.key.extend(pseudonyms.number(number.into()).to_be_bytes());
+        } else {
+            self.key.extend(pseudonyms.text(key));
         }
-        if needs_masking && !self.masker.key(id, key, &mut self.key) {
-            return Err(self.refusal());
-        }
-        Ok(needs_masking)
     }
 }

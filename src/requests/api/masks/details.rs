@@ -25,7 +25,7 @@ const NOTE_MAX: Duration = Duration::from_secs(1);
 
 /// How one reader gets the parts of a topic's records.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct MaskRules {
     /// The pseudonyms, and the fields of keys and values that may be shown.
     pub(super) fields: Details,
     /// The tag of keys without a schema, as an index of [`Details::pseudonyms`].
@@ -38,7 +38,7 @@ pub(super) struct Parts {
     pub(super) marks_withheld: bool,
 }
 
-impl Parts {
+impl MaskRules {
     /// Returns how to mask the topic for a reader who may not see the tags `hidden`: which tags get
     /// pseudonyms, and what of keys, values and headers may be shown. The error says why that
     /// reader must wait.
@@ -47,33 +47,39 @@ impl Parts {
         settings: &ConfigMap,
         hidden: &[String],
     ) -> Result<Self, String> {
-        let mut tags = listed(settings, PSEUDONYM_TAGS);
-        tags.retain(|tag| hidden.iter().any(|hidden_tag| hidden_tag == tag));
+        let mut pseudonym_tags = listed(settings, PSEUDONYM_TAGS);
+        pseudonym_tags.retain(|tag| hidden.iter().any(|hidden_tag| hidden_tag == tag));
 
         // `masked.except` lists the only paths that are shown. Without it, no list restricts them.
-        let approval = match listed(settings, EXCEPT) {
+        let shown = match listed(settings, EXCEPT) {
             items if items.is_empty() => Approval::All,
             items => Approval::Paths(items.into_iter().map(str::to_owned).collect()),
         };
 
-        // `key_tag` is the tag of keys that have no schema, and are replaced by a pseudonym as a
-        // whole. The list of paths does not apply within such keys, nor if it names the whole key.
-        let key_tag = listed(settings, KEY_TAG).pop();
-        let keys = approval.for_field("key");
-        let keys = if keys.is_listed() || key_tag.is_some() { Approval::All } else { keys };
+        // A topic can give one tag to its keys as a whole. Such keys have no schema, and so no
+        // fields to which the list could apply.
+        let whole_key_tag = listed(settings, KEY_TAG).pop();
+        let shown_of_keys = shown.for_field("key");
+        let is_whole_key_shown = shown_of_keys.is_listed();
+        let keys = if is_whole_key_shown || whole_key_tag.is_some() {
+            Approval::All
+        } else {
+            shown_of_keys
+        };
 
-        let pseudonyms = if tags.is_empty() {
+        let pseudonyms = if pseudonym_tags.is_empty() {
             Vec::new()
         } else {
-            derive_pseudonym_keys(context, settings, &tags).await?
+            derive_pseudonym_keys(context, settings, &pseudonym_tags).await?
         };
         Ok(Self {
-            fields: Details { pseudonyms, keys, values: approval.for_field("value") },
-            key_tag: tags.iter().position(|tag| Some(*tag) == key_tag),
+            fields: Details { pseudonyms, keys, values: shown.for_field("value") },
+            // `None` if this reader gets no pseudonyms for that tag.
+            key_tag: pseudonym_tags.iter().position(|tag| Some(*tag) == whole_key_tag),
             // The caller sets this for the writer of a table.
             marks_withheld: false,
             are_keys_numbers: listed(settings, KEY_TYPE) == ["long"],
-            headers: approval.for_field("header"),
+            headers: shown.for_field("header"),
         })
     }
 
@@ -102,22 +108,23 @@ async fn derive_pseudonym_keys(
     settings: &ConfigMap,
     tags: &[&str],
 ) -> Result<Vec<(String, [u8; 32])>, String> {
-    let secret = listed(settings, SECRET).pop().ok_or(format!(
+    let secret_name = listed(settings, SECRET).pop().ok_or(format!(
         "the topic has {PSEUDONYM_TAGS}, but no {SECRET}: set that to the name of a master key"
     ))?;
     let masters = context.logs.as_ref().ok_or("this node is no broker")?.master_keys();
     let fingerprint = || {
         // The fingerprint is the first eight bytes of a derived key, as a decimal number.
-        let digest = masters.derive(secret, "fingerprint")?;
+        let digest = masters.derive(secret_name, "fingerprint")?;
         Ok::<_, String>(u64::from_be_bytes(std::array::from_fn(|index| digest[index])).to_string())
     };
-    let stored_fingerprint = || context.image().configs.copies().get(&secret_key(secret)).cloned();
+    let stored_fingerprint =
+        || context.image().configs.copies().get(&secret_key(secret_name)).cloned();
 
     // At the secret's first use, ask the controller to store its fingerprint, and wait until this
     // node's metadata has one. `shown` changes with each new metadata image.
     if stored_fingerprint().is_none() {
         let report =
-            resource_with((REPORT, secret), "secret", [("fingerprint", Some(fingerprint()?))]);
+            resource_with((REPORT, secret_name), "secret", [("fingerprint", Some(fingerprint()?))]);
         let noting = async {
             // The response is ignored: what counts is the fingerprint that arrives in the metadata.
             drop(context.controller.send(alter_request(vec![report])).await);
@@ -134,7 +141,8 @@ async fn derive_pseudonym_keys(
     let keys = tags
         .iter()
         .map(|tag| {
-            let key = masters.derive(secret, &format!("pseudonym {}", tag.to_ascii_lowercase()))?;
+            let key =
+                masters.derive(secret_name, &format!("pseudonym {}", tag.to_ascii_lowercase()))?;
             Ok(((*tag).to_owned(), key))
         })
         .collect();
@@ -143,7 +151,7 @@ async fn derive_pseudonym_keys(
         keys
     } else {
         Err(format!(
-            "this broker's master key {secret} is not the one that has made the pseudonyms \
+            "this broker's master key {secret_name} is not the one that has made the pseudonyms \
              so far: give all brokers the original key"
         ))
     }

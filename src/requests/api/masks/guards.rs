@@ -23,52 +23,57 @@ pub(in crate::api) struct Change<'a> {
     /// Its value for `masked.tags`.
     pub(in crate::api) tags: Option<&'a str>,
     /// Whether it deletes all settings that it does not name.
-    pub(in crate::api) replaces: bool,
+    pub(in crate::api) replaces_all: bool,
 }
 
-/// Checks the permissions that the controller needs to decide about `changes`. Returns the
-/// resources that the caller may read, of two kinds: tags whose masks the changes might lift, and
-/// topics that might get a table.
-pub(in crate::api) async fn visible_tags(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
+/// Checks the permissions that the controller needs to decide about `changes`. Returns the names
+/// of the ACL resources that the caller may read: topics that the changes might copy into an
+/// Iceberg table, and tags of topics whose masks the changes might lift.
+pub(in crate::api) async fn readable_resources(call: &Call, changes: &[Change<'_>]) -> Vec<String> {
     let image = call.context.image();
-    let mut visible = Vec::new();
+    let no_settings = ConfigMap::new();
+    let mut readable = Vec::new();
     for change in changes.iter().filter(|change| change.kind == ResourceType::TOPIC) {
-        // Copying a topic into an Iceberg table needs a right to the topic itself.
-        if change.keys.contains(&tables::MODE)
-            && call.may(&permissions::BEGIN_TABLE, change.name).await
-        {
-            visible.push(change.name.to_owned());
+        let sets_table_mode = change.keys.contains(&tables::MODE);
+        if sets_table_mode && call.may(&permissions::BEGIN_TABLE, change.name).await {
+            readable.push(change.name.to_owned());
         }
 
-        // Skip a change that cannot uncover fields, judging by the keys that it sets or drops. A
-        // request that replaces all settings drops those that it does not name, except for
-        // `masked.tags`, which the topic keeps.
-        let no_settings = ConfigMap::new();
         let settings =
             image.configs.topic(change.name).map_or(&no_settings, |settings| &**settings);
-        let dropped = settings
-            .keys()
-            .map(String::as_str)
-            .filter(|key| change.replaces && *key != masks::MASKED_TAGS);
-        if !change.keys.iter().copied().chain(dropped).any(masks::can_uncover) {
+        if !can_uncover_fields(change, settings) {
             continue;
         }
 
         // Check the caller's right to each tag that the topic masks now. If the change sets
         // pseudonyms, also check the tags that it adds, because pseudonyms need the right to them.
+        // A tag beyond `NEW_TAGS_MAX` is not checked, and so is not reported as readable.
         let sets_pseudonyms = change.keys.contains(&masks::PSEUDONYM_TAGS);
         let new_tags = if sets_pseudonyms { change.tags.unwrap_or_default() } else { "" };
         for tag in masks::tags_in(settings).chain(list_items(new_tags).take(NEW_TAGS_MAX)) {
             if call.may_see_tag(&permissions::LIFT_TAG, tag, change.name).await {
-                visible.push(tag_resource(tag, change.name));
+                readable.push(tag_resource(tag, change.name));
             }
         }
     }
-    visible
+    readable
+}
+
+/// Whether `change` sets or drops a setting on which the masks of a topic depend. `settings` are
+/// the topic's current ones.
+fn can_uncover_fields(change: &Change<'_>, settings: &ConfigMap) -> bool {
+    // A request that replaces all settings drops those that it does not name, except for
+    // `masked.tags`, which the topic keeps.
+    let dropped = settings
+        .keys()
+        .map(String::as_str)
+        .filter(|key| change.replaces_all && *key != masks::MASKED_TAGS);
+    change.keys.iter().copied().chain(dropped).any(masks::can_uncover)
 }
 
 /// Refuses a change that could lift a mask, unless the active controller checks such changes. A
-/// controller of Kafka does not, and it can be a voter although its registration is refused.
+/// controller of Apache Kafka does not. It can become active even though the cluster has refused
+/// its registration, because it is still a voter.
 pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Result<(), ApiError> {
     let context = &call.context;
     let image = call.context.image();
@@ -80,12 +85,12 @@ pub(in crate::api) fn check_controller(call: &Call, change: &Change<'_>) -> Resu
 
     let can_lift = match change.kind {
         ResourceType::TOPIC => {
-            (change.replaces || change.keys.iter().copied().any(masks::can_uncover))
+            (change.replaces_all || change.keys.iter().copied().any(masks::can_uncover))
                 && masks::settings_of(&image, change.name).is_some()
         }
         // The brokers' default settings hold a copy of the topics' masked tags.
         ResourceType::BROKER if change.name.is_empty() => {
-            (change.replaces || change.keys.iter().copied().any(own_settings::is_reserved))
+            (change.replaces_all || change.keys.iter().copied().any(own_settings::is_reserved))
                 && masks::masked_topics(&image).next().is_some()
         }
         _ => false,

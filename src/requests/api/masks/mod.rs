@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 pub(super) use self::batches::Bounds;
 use self::batches::Rewritten;
-use self::details::Parts;
+use self::details::MaskRules;
 pub use self::origins::{Doubt, Doubts};
 use self::origins::{Ends, Source};
 pub use self::waits::Waits;
@@ -78,7 +78,7 @@ pub(super) struct Mask {
     /// The topic's settings, if it has pseudonyms or lists what readers get.
     details: Option<ConfigMap>,
     /// Whether the reader is the writer of a table, which gives up on a schema after some time.
-    is_for_table: bool,
+    reader_awaits_schemas: bool,
 }
 
 /// Masked batches.
@@ -88,8 +88,17 @@ pub(super) struct Served {
     pub(super) unpacked: usize,
 }
 
+impl Rewritten {
+    /// The result if no batch can be masked for now, for the reason `why`.
+    fn withheld(why: String) -> Self {
+        let stop = Some(ApiError::new(WITHHELD, why));
+        // No particular batch is at fault.
+        Self { stop, stop_offset: -1, ..Self::default() }
+    }
+}
+
 /// Whether the topic certainly has no masked tags.
-pub(super) fn is_open(image: &Image, id: TopicId) -> bool {
+pub(super) fn has_no_masks(image: &Image, id: TopicId) -> bool {
     image.topics.name(id).is_some_and(|name| masks::settings_of(image, name).is_none())
 }
 
@@ -107,8 +116,9 @@ impl Call {
         self.may(permission, &tag_resource(tag, topic))
     }
 
-    /// Checks the caller's permission for each masked tag of a topic, and returns its mask, or
-    /// `None` if it may see all fields. Fails if the topic has just been deleted.
+    /// Checks the caller's `permission` to read each masked tag of a topic. Returns the mask for the
+    /// tags that it may not read, or `None` if there are none. Fails if the topic has just been
+    /// deleted.
     pub(super) async fn mask_for(
         &self,
         permission: &Permission,
@@ -120,8 +130,9 @@ impl Call {
 
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
-            // The caller may be a broker that copies the topic into an Iceberg table. It sees only
-            // the tags that the topic's settings unmask for the table, whatever its own rights.
+            // The caller may claim to be a broker that copies the topic into an Iceberg table. It
+            // then needs a broker's right on the cluster, and sees only the tags that the topic's
+            // settings unmask for the table.
             let may_see = if self.is_table_writer() {
                 unmasked_in(settings).any(|unmasked| unmasked == tag)
                     && self.may_cluster(&permissions::FETCH_AS_FOLLOWER).await
@@ -136,11 +147,14 @@ impl Call {
             return Ok(None);
         }
 
-        // With `is_for_table`, a value whose schema is missing is sent empty and marked, and the
-        // table's writer waits for the schema itself. All brokers must support that, and it comes
-        // with the ability `LAST_VALUES`.
-        let is_for_table = self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
-        Ok(Some(Arc::new(Mask { is_for_table, ..Mask::new(&image, id, topic, settings, hidden) })))
+        // A table's writer can wait for a missing schema itself, if it gets the value empty and with
+        // a mark. Every broker must support that, and those with the ability `LAST_VALUES` do.
+        let reader_awaits_schemas =
+            self.is_table_writer() && LAST_VALUES.broker_without(&image).is_none();
+        Ok(Some(Arc::new(Mask {
+            reader_awaits_schemas,
+            ..Mask::new(&image, id, topic, settings, hidden)
+        })))
     }
 }
 
@@ -179,7 +193,14 @@ impl Mask {
         let strategies = strategies(settings);
         let source = Source::find(image, id);
         let details = masks::has_details(settings).then(|| settings.clone());
-        Self { topic: topic.to_owned(), details, hidden, strategies, source, is_for_table: false }
+        Self {
+            topic: topic.to_owned(),
+            details,
+            hidden,
+            strategies,
+            source,
+            reader_awaits_schemas: false,
+        }
     }
 
     /// Masks the first batches of `slices`, which must be decrypted: at least one, and more within
@@ -201,45 +222,31 @@ impl Mask {
         let store = &context.schemas;
         let slices = Arc::new(slices);
 
-        // Load the topic's pseudonym keys, and its lists of what readers may get. Only a topic with
-        // such settings has `details`. If they cannot be loaded, the reader must wait.
-        let parts = match &self.details {
-            Some(settings) => Box::pin(Parts::for_reader(context, settings, &self.hidden)).await,
-            None => Ok(Parts::default()),
+        // If the topic's pseudonym keys cannot be loaded, the reader must wait.
+        let rules = match self.load_rules(context).await {
+            Ok(rules) => Arc::new(rules),
+            Err(why) => return self.finish(context, id, Rewritten::withheld(why)),
         };
-        let parts = match parts {
-            Ok(parts) => parts,
-            Err(why) => {
-                let stop = Some(ApiError::new(WITHHELD, why));
-                return self.finish(
-                    context,
-                    id,
-                    Rewritten { stop, stop_offset: -1, ..Rewritten::default() },
-                );
-            }
-        };
-
-        // If a value cannot be masked for now, the writer of an Iceberg table may get a marked,
-        // empty value and go on. In a mirrored topic it waits instead, because the source cluster
-        // can tell which schema the record has, however long it is away.
-        let marks_withheld = self.is_for_table && self.source.is_none();
-        let parts = Arc::new(Parts { marks_withheld, ..parts });
         // For a mirrored topic, read up to which offsets the source's schemas are known. This comes
         // before the registry's state is taken, so that the state has those schemas.
-        let ends = self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
+        let known_ends =
+            self.source.as_ref().map(|source| source.ends(context, id)).unwrap_or_default();
 
         // Masks the batches on another thread, with the given state of the registry.
-        let attempt = async |loaded: Arc<Loaded>| {
+        let mask_with = async |registry: Arc<Loaded>| {
             // Only a limited number of threads masks at a time.
             let slot = store.mask_slots.clone().acquire_owned().await;
             let mask = self.clone();
-            let plans = store.masks.clone();
+            let maskers = store.masks.clone();
             let slices = slices.clone();
-            let parts = parts.clone();
+            let rules = rules.clone();
             let working = spawn_blocking(move || {
                 let _slot = slot;
                 let began = Instant::now();
-                (mask.rewrite(&plans, &parts, &loaded, &slices, bounds, ends), began.elapsed())
+                (
+                    mask.rewrite(&maskers, &rules, &registry, &slices, bounds, known_ends),
+                    began.elapsed(),
+                )
             });
             let (rewritten, spent): (_, Duration) =
                 working.await.map_err(|_| ErrorCode::UnknownServerError)?;
@@ -253,14 +260,14 @@ impl Mask {
         };
 
         let recent = store.recent().await.ok_or_else(|| self.report_stale_registry(context, id))?;
-        let mut rewritten = attempt(recent.clone()).await?;
+        let mut rewritten = mask_with(recent.clone()).await?;
         if rewritten.has_missed {
             // The schema may have been registered a moment ago, on another broker.
             let latest =
                 store.confirm().await.ok_or_else(|| self.report_stale_registry(context, id))?;
-            // Try again only if the position in the schemas topic has changed.
-            if (latest.topic, latest.next) != (recent.topic, recent.next) {
-                rewritten = attempt(latest).await?;
+            let has_registry_changed = (latest.topic, latest.next) != (recent.topic, recent.next);
+            if has_registry_changed {
+                rewritten = mask_with(latest).await?;
             }
         }
 
@@ -274,41 +281,58 @@ impl Mask {
         self.finish(context, id, rewritten)
     }
 
-    /// Loads the batches and masks them. Waits for the disk, and may parse schemas, so it runs on
-    /// the blocking pool.
+    /// Loads the topic's pseudonym keys, and its lists of what readers may get. The error says why
+    /// the reader must wait.
+    async fn load_rules(&self, context: &Context) -> Result<MaskRules, String> {
+        let rules = match &self.details {
+            Some(settings) => {
+                Box::pin(MaskRules::for_reader(context, settings, &self.hidden)).await?
+            }
+            None => MaskRules::default(),
+        };
+        // A reader that awaits schemas itself gives up after some time. It must not give up on a
+        // mirrored topic, whose source cluster may still tell the schema after a long outage.
+        let marks_withheld = self.reader_awaits_schemas && self.source.is_none();
+        Ok(MaskRules { marks_withheld, ..rules })
+    }
+
+    /// Loads the batches within `bounds` and masks them. Waits for the disk, and may parse schemas,
+    /// so it runs on the blocking pool.
     ///
-    /// `plans` makes the masker for `loaded`, the state of the schema registry. `parts` has the
-    /// topic's pseudonym keys and its lists of what may be shown. For a mirrored topic, `ends`
-    /// tells up to which offsets the source cluster's schemas are known.
+    /// `rules` has the topic's pseudonym keys and its lists of what may be shown. For a mirrored
+    /// topic, `known_ends` tells up to which offsets the source cluster's schemas are known.
     fn rewrite(
         &self,
-        plans: &Masks,
-        parts: &Parts,
-        loaded: &Loaded,
+        maskers: &Masks,
+        rules: &MaskRules,
+        registry: &Loaded,
         slices: &[RecordsSlice],
         bounds: Bounds,
-        ends: Ends,
+        known_ends: Ends,
     ) -> Result<Rewritten, Error> {
         // The strategies derive the schema registry's subjects for keys and for values.
         let [key_strategy, value_strategy] = self.strategies;
-        let details = self.details.is_some().then_some(&parts.fields);
+        let has_pseudonyms_or_lists = self.details.is_some();
         let topic = MaskedTopic {
             name: &self.topic,
-            details,
+            details: has_pseudonyms_or_lists.then_some(&rules.fields),
             hidden: &self.hidden,
             key_strategy,
             value_strategy,
         };
+        // A batch that a mirror has copied has the schema ids of its source cluster.
+        let origin_of = |offset| self.source.as_ref()?.origin(known_ends, offset);
 
-        // Once in the process, this keeps the allocator from returning large buffers to the kernel.
+        // Masking needs large buffers for each response. The first call in the process keeps the
+        // allocator from returning them to the kernel.
         keep_freed_buffers();
         let stored = load(slices, bounds)?;
         Ok(batches::rewrite(
-            &mut plans.masker(&loaded.state, topic),
-            parts,
+            &mut maskers.masker(&registry.state, topic),
+            rules,
             &stored,
             bounds,
-            |offset| self.source.as_ref()?.origin(ends, offset),
+            origin_of,
         ))
     }
 

@@ -174,6 +174,9 @@ impl Call {
     }
 
     /// Asks whether the caller has the permission for `name`, or without a name for any resource.
+    /// The decision is counted in the metrics, and written to the audit log.
+    ///
+    /// `references` is how often the request names the resource, which is only reported.
     pub(in crate::api) fn may_by_policy(
         &self,
         policy: &Arc<Policy>,
@@ -183,19 +186,23 @@ impl Call {
     ) -> Decision<bool> {
         let verdict = self.ask(policy, &question(permission, name, references));
         let name = name.unwrap_or_default();
-        if let Decision::Known(Some(rule)) = verdict {
-            policy.count(Some(rule));
-            return Decision::Known(self.audited(permission, name, references, &rule));
+        if let Decision::Known(Some(deciding_rule)) = verdict {
+            policy.count(Some(deciding_rule));
+            let is_allowed = self.audited(permission, name, references, &deciding_rule);
+            return Decision::Known(is_allowed);
         }
 
+        // Either the server is being asked, or it is already known that there will be no verdict.
+        // Without a verdict `wait_for_rule` never returns, and the connection is closed. The future
+        // must own what it uses.
         let call = self.copy();
         let policy = policy.clone();
         let permission = *permission;
         let name = name.to_owned();
         Decision::Asked(Box::pin(async move {
-            let rule = call.wait_for_rule(&policy, verdict).await;
-            policy.count(Some(rule));
-            call.audited(&permission, &name, references, &rule)
+            let deciding_rule = call.wait_for_rule(&policy, verdict).await;
+            policy.count(Some(deciding_rule));
+            call.audited(&permission, &name, references, &deciding_rule)
         }))
     }
 

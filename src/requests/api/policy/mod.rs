@@ -67,7 +67,7 @@ pub struct Policy {
     /// Limits the requests to the server at once.
     turns: Semaphore,
     /// Limits the memory of the waiting questions: one permit for each byte.
-    room: Arc<Semaphore>,
+    free_bytes: Arc<Semaphore>,
     counts: Counts,
 }
 
@@ -145,7 +145,7 @@ impl Policy {
             hasher: RandomState::new(),
             state: Mutex::new(state),
             turns: Semaphore::new(AT_ONCE),
-            room: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
+            free_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
             counts: Counts::default(),
         })))
     }
@@ -181,7 +181,8 @@ impl Policy {
     /// question. A request to the server goes on even if the result is dropped.
     ///
     /// A cached answer that is due for renewal is returned at once, and renewed in the background.
-    /// Equal questions share one request to the server.
+    /// Equal questions share one request to the server. The verdict is the rule that allows or
+    /// denies, or `None` if there is no answer.
     pub fn ask(
         self: &Arc<Self>,
         key: Key,
@@ -203,9 +204,9 @@ impl Policy {
             Found::Old(is_allowed) if is_down => Some(Rule::Policy(is_allowed)),
             Found::Old(_) | Found::Missing => None,
         };
-        // Skip the renewal if the waiting questions take more than half of their memory (`room`),
-        // which is left to those that have no answer at all.
-        if cached.is_some() && self.room.available_permits() < WAITING_BYTES_MAX / 2 {
+        // The memory for waiting questions is limited. Renewals may use only half of it, so that
+        // there is room for the questions that have no answer at all.
+        if cached.is_some() && self.free_bytes.available_permits() < WAITING_BYTES_MAX / 2 {
             return Decision::Known(cached);
         }
 
@@ -221,14 +222,13 @@ impl Policy {
                 let (sender, receiver) = watch::channel(None);
                 state.open.insert(key, receiver.clone());
                 drop(state);
-                // The outcome is replaced when the server has been asked.
-                let outcome = Err(Failure::Overloaded);
                 let open = OpenQuestion {
                     policy: self.clone(),
                     key,
                     is_probe: is_down,
                     is_about_tag,
-                    outcome,
+                    // This stays the outcome only if the server is never asked.
+                    outcome: Err(Failure::Overloaded),
                     sender,
                 };
                 self.send(open, input());
@@ -265,7 +265,7 @@ impl Policy {
     /// Starts the task that sends a question, if there is room for it.
     fn send(&self, mut open: OpenQuestion, input: String) {
         let bytes = u32::try_from(input.len().max(QUESTION_BYTES_MIN)).unwrap_or(u32::MAX);
-        let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) else {
+        let Ok(room) = self.free_bytes.clone().try_acquire_many_owned(bytes) else {
             return self.warn("too many permission checks are waiting for the policy server");
         };
         tokio::spawn(async move {

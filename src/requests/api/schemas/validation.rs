@@ -20,7 +20,7 @@ pub(in crate::api) enum Lack {
     /// The newest records of the registry: an id may have been registered a moment ago.
     Latest,
     /// The record type names of these schemas, which must be parsed first.
-    Parsed(Vec<Unparsed>),
+    Parsing(Vec<Unparsed>),
 }
 
 /// Checks a producer's batch as [`records::check`] does, and also the schema id of each key and
@@ -79,7 +79,7 @@ pub(in crate::api) fn check(
         if missed.contains(&true) && !is_latest {
             *lack = Some(Lack::Latest);
         } else if unparsed.iter().any(|schemas| !schemas.is_empty()) {
-            *lack = Some(Lack::Parsed(unparsed));
+            *lack = Some(Lack::Parsing(unparsed));
         } else {
             store.counts.refused_batches.fetch_add(1, Ordering::Relaxed);
         }
@@ -106,12 +106,12 @@ fn check_side(
 
 /// Loads the registry data that one request's checks lack. Catches up once, and again only after a registry reset.
 #[derive(Default)]
-pub(in crate::api) struct Supplier {
+pub(in crate::api) struct SchemaLoader {
     /// Whether catching up with the schemas topic succeeded; none before the attempt.
     caught_up: Option<bool>,
 }
 
-impl Supplier {
+impl SchemaLoader {
     pub(in crate::api) fn has_caught_up(&self) -> bool {
         self.caught_up == Some(true)
     }
@@ -136,7 +136,7 @@ impl Supplier {
                 }
                 self.has_caught_up()
             }
-            Some(Lack::Parsed(unparsed)) => {
+            Some(Lack::Parsing(unparsed)) => {
                 // A partly loaded state may lack referenced schemas, and that failure would be cached.
                 let loaded = store.whole().ok_or(ErrorCode::RequestTimedOut)?;
                 let parse = move |_: &Job| {

@@ -98,14 +98,14 @@ pub(crate) enum Outcome {
 struct SessionPartition {
     id: TopicIdPartition,
     /// Whether the next response must include the partition: it is new, or its last response had an error.
-    is_due: bool,
+    must_be_included: bool,
     /// The number of requests since the partition last had something to report, or last could not be put to sleep.
     idle: u8,
 }
 
 impl SessionPartition {
-    const fn new(id: TopicIdPartition, is_due: bool) -> Self {
-        Self { id, is_due, idle: 0 }
+    const fn new(id: TopicIdPartition, must_be_included: bool) -> Self {
+        Self { id, must_be_included, idle: 0 }
     }
 }
 
@@ -207,8 +207,9 @@ impl Shard {
             .map_err(|_| ErrorCode::ShareSessionLimitReached)?;
 
         // The first response includes all partitions anyway, so none is due for a later one.
-        let is_due = false;
-        let remembered = partitions.iter().map(|id| SessionPartition::new(*id, is_due)).collect();
+        let must_be_included = false;
+        let remembered =
+            partitions.iter().map(|id| SessionPartition::new(*id, must_be_included)).collect();
         let epoch = next_epoch(INITIAL_EPOCH);
         // The connection is identified by its address, so that its sessions can end when it closes.
         let connection = address(connection);
@@ -459,11 +460,11 @@ impl Session {
             let outcome =
                 index.and_then(|index| outcomes.get(index)).copied().unwrap_or(Outcome::Nothing);
             if let Some(index) = index {
-                included[index] = partition.is_due || outcome != Outcome::Nothing;
+                included[index] = partition.must_be_included || outcome != Outcome::Nothing;
             }
 
             // A partition with an error is also included in the next response, to clear the error.
-            partition.is_due = outcome == Outcome::Error;
+            partition.must_be_included = outcome == Outcome::Error;
             partition.idle =
                 if outcome == Outcome::Nothing { partition.idle.saturating_add(1) } else { 0 };
             if outcome == Outcome::Records {
