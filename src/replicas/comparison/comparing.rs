@@ -13,9 +13,7 @@ use super::machine::{self, Outcome};
 use crate::partition::replica::Replica;
 use vltava_metadata::support;
 use vltava_metadata::topics::PartitionRegistration;
-use vltava_protocol::comparison::{
-    Answer, Difference, Extent, Keys, Kind, Question, Scope, Subject,
-};
+use vltava_protocol::comparison::{Answer, Difference, Extent, Kind, Question, Scope, Subject};
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
 use vltava_runtime::together::together;
 
@@ -35,6 +33,7 @@ struct Comparison<'a> {
     partition: PartitionRegistration,
     nodes: Vec<NodeId>,
     is_compacted: bool,
+    /// Whether a tool waits for the result. The replicas then compute their digests without pauses.
     is_urgent: bool,
     /// The offsets before this one are compared.
     next: Offset,
@@ -203,20 +202,28 @@ impl<'a> Comparison<'a> {
             || self.replica.settings().log.compact != self.is_compacted
     }
 
+    /// Returns the difference if a replica has lost records at the start of its log, which digests
+    /// of the common offsets cannot show. `extents` are the replicas' offsets and sizes.
+    async fn check_log_starts(&self, extents: &[Extent]) -> Result<Option<Difference>, String> {
+        let Some(missing) = machine::missing_start(&self.nodes, extents) else { return Ok(None) };
+
+        // Look again after a pause, since a follower adopts its leader's start only with its next
+        // fetch.
+        tokio::time::sleep(PAUSE).await;
+        let still_missing = machine::missing_start(&self.nodes, &self.extents().await?);
+        if still_missing.as_ref() != Some(&missing) {
+            return Err(CHANGED.into());
+        }
+        Ok(Some(missing))
+    }
+
     /// Compares the next range of offsets, or the next share of keys. Returns `true` if nothing is
     /// left to compare. A difference goes into `self.found` only after a second look confirms it.
+    /// After an error, `run` tries the same step again.
     async fn step(&mut self) -> Result<bool, String> {
-        // An extent is the offsets and the size of one replica. Check first whether a replica has
-        // lost records at the start of its log, which digests of the common offsets cannot show.
         let extents = self.extents().await?;
-        if let Some(missing) = machine::missing_start(&self.nodes, &extents) {
-            // Look again after a pause, since a follower adopts its leader's start only with its
-            // next fetch.
-            tokio::time::sleep(PAUSE).await;
-            let still_missing = machine::missing_start(&self.nodes, &self.extents().await?);
-            if still_missing.as_ref() != Some(&missing) {
-                return Err(CHANGED.into());
-            }
+        if let Some(missing) = self.check_log_starts(&extents).await? {
+            // A difference that an earlier step has found takes precedence.
             self.found.get_or_insert(missing);
             return Ok(true);
         }
@@ -227,9 +234,11 @@ impl<'a> Comparison<'a> {
         // The end is fixed at the first step: new records may come faster than they are compared.
         let end = *self.end.get_or_insert(common.to);
         let mut scope = machine::window(common, &extents, self.next);
-        let shares = self.shares;
-        let share = self.shares_done;
-        scope.keys = scope.keys.map(|keys| Keys { shares, share, ..keys });
+        let compares_by_key = scope.keys.is_some();
+        if let Some(keys) = &mut scope.keys {
+            keys.shares = self.shares;
+            keys.share = self.shares_done;
+        }
 
         match self.judge(scope, common.from).await? {
             // The digests differ. Narrow the difference down to exact offsets, and then go on.
@@ -243,9 +252,9 @@ impl<'a> Comparison<'a> {
                 self.found = Some(found);
                 return Ok(true);
             }
-            Outcome::TooManyKeys if shares < SHARES_MAX => {
+            Outcome::TooManyKeys if self.shares < SHARES_MAX => {
                 // Begin again with smaller shares of the keys.
-                self.shares = shares * 4;
+                self.shares *= 4;
                 self.shares_done = 0;
                 return Ok(false);
             }
@@ -257,9 +266,9 @@ impl<'a> Comparison<'a> {
         }
 
         self.next = scope.to;
-        if scope.keys.is_some() {
+        if compares_by_key {
             self.shares_done += 1;
-            return Ok(share + 1 == shares);
+            return Ok(self.shares_done == self.shares);
         }
         Ok(self.next >= end.min(common.to))
     }

@@ -108,19 +108,19 @@ pub(super) fn judge(scope: &Scope, start: Offset, answers: &[(NodeId, Answer)]) 
         let mut neighbours = nodes_by_digest.keys().zip(nodes_by_digest.keys().skip(1));
         neighbours.any(|(a, b)| a[*part] != b[*part])
     });
-    let (Some(first), Some(last)) = (differing_parts.clone().min(), differing_parts.max()) else {
+    let (Some(first_part), Some(last_part)) =
+        (differing_parts.clone().min(), differing_parts.max())
+    else {
         return why_unknown.map_or(Outcome::Equal, Outcome::Unknown);
     };
 
     // Each group is the brokers that agree with each other. The minority comes first.
     let mut groups = Vec::from_iter(nodes_by_digest.into_values());
     groups.sort_by_key(|group| (group.len(), group.first().copied()));
-    // The last offset of the last part that differs.
-    let last = part_start(scope, last + 1).min(scope.to) - 1;
     Outcome::Unequal(Difference {
         kind: Kind::Records,
-        first: part_start(scope, first),
-        last,
+        first: part_start(scope, first_part),
+        last: part_start(scope, last_part + 1).min(scope.to) - 1,
         groups,
     })
 }

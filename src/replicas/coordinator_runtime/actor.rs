@@ -495,9 +495,9 @@ impl<M: Machine> Shard<M> {
     /// such an append, since under load the runtime's own timer may fire late.
     pub(super) fn fire_due(&mut self, ctx: &mut Context<Self>) {
         let now = self.spec.now();
-        let due = self.spec.clock.monotonic();
+        let monotonic_now = self.spec.clock.monotonic();
         while !self.awaits_append
-            && let Some(timer) = self.timers.take_due(due)
+            && let Some(timer) = self.timers.take_due(monotonic_now)
         {
             let ShardPhase::Ready(machine) = &mut self.phase else { return };
 
@@ -510,7 +510,7 @@ impl<M: Machine> Shard<M> {
                 Some(now)
             };
             let Some(time) = time else {
-                self.timers.set(timer, Some(due + PAUSED_CHECK_MS));
+                self.timers.set(timer, Some(monotonic_now + PAUSED_CHECK_MS));
                 continue;
             };
 

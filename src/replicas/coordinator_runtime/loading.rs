@@ -42,12 +42,12 @@ impl<M: Machine> Shard<M> {
     /// Replays the partition into a fresh machine. This runs as a task of its own, so that other
     /// actors of the thread can work meanwhile.
     ///
-    /// `first` is the request that has caused the load, if any. `since` is the last metadata that
-    /// the shard saw before it went idle, so that the machine can catch up with what has changed.
+    /// `first` is the request that has caused the load, if any. `image_before_idle` lets the machine
+    /// catch up with the metadata that has changed while the shard was idle.
     pub(super) fn load(
         &mut self,
         first: Option<Work<M>>,
-        since: Arc<Image>,
+        image_before_idle: Arc<Image>,
         ctx: &mut Context<Self>,
     ) {
         // Requests wait for the load only for a short time. Then they are told to retry.
@@ -74,9 +74,9 @@ impl<M: Machine> Shard<M> {
             Ok((machine, end, image)) => {
                 let ended = shard.spec.clock.monotonic();
                 shard.spec.metrics.loaded(ended, ended - began);
-                shard.on_loaded(machine, end, &since, &image, ctx);
+                shard.on_loaded(machine, end, &image_before_idle, &image, ctx);
             }
-            Err(code) => shard.on_load_failed(code, since, ctx),
+            Err(code) => shard.on_load_failed(code, image_before_idle, ctx),
         }));
     }
 
@@ -103,18 +103,18 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Starts to serve with a `machine` that has replayed the log up to `end`, and runs the
-    /// requests that have waited. `since` is the last metadata that the shard saw before it went
-    /// idle, and `seen` is the metadata that the machine was created with.
+    /// requests that have waited. `image_before_idle` is the last metadata that the shard saw, and
+    /// `image_at_creation` is the metadata that the machine was created with.
     fn on_loaded(
         &mut self,
         mut machine: M,
         end: Offset,
-        since: &Arc<Image>,
-        seen: &Arc<Image>,
+        image_before_idle: &Arc<Image>,
+        image_at_creation: &Arc<Image>,
         ctx: &mut Context<Self>,
     ) {
         let now = self.spec.now();
-        let decision = machine.loaded(since, now);
+        let decision = machine.loaded(image_before_idle, now);
         let Some(waiting) = self.end_load(ShardPhase::Ready(machine), ctx) else { return };
         tracing::info!(partition = %self.spec.replica.name, end, "coordinator shard loaded");
         self.state_gauge = Some(self.spec.metrics.count_shard(ShardState::Active));
@@ -124,7 +124,7 @@ impl<M: Machine> Shard<M> {
 
         // The shard ignored new metadata while it loaded.
         let image = self.spec.image.load_full();
-        if !Arc::ptr_eq(&image, seen) {
+        if !Arc::ptr_eq(&image, image_at_creation) {
             self.apply_image(&image, ctx);
         }
         self.backlog.extend(waiting);

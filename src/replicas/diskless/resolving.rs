@@ -263,7 +263,7 @@ impl Diskless {
     }
 
     /// Reads the local log from the batch that has the offset `from`, below `up_to`, and returns
-    /// the real batches: at least one, otherwise at most `max_bytes`. Waits for the store.
+    /// the real batches, up to `max_bytes`. The first batch may exceed that. Waits for the store.
     pub async fn read_real(
         &self,
         view: &Arc<PartitionView>,

@@ -12,7 +12,33 @@ use vltava_log::settings::TierSettings;
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::{Image, healer_journal, mirrors, own_settings, switches};
 use vltava_protocol::extensions::setting::{TABLE, UNDO};
+use vltava_protocol::undo::Limits;
 use vltava_runtime::task;
+
+/// What has changed, since the last metadata image, about the settings that replicas depend on.
+struct Changes {
+    /// Whether a setting of the broker has changed, which concerns all topics.
+    broker: bool,
+    /// Whether the state of any mirror may have changed.
+    mirrors: bool,
+    /// The topics with a change of retention or cleanup policy that `vltava undo` can newly revert,
+    /// or can no longer revert. While it can, their logs keep what the change deletes.
+    undo_topics: HashSet<Arc<str>>,
+}
+
+impl Changes {
+    /// Whether `replica` needs new settings.
+    fn affect(&self, replica: &Replica, before: &Image, image: &Image) -> bool {
+        let topic = &replica.name.topic;
+        let mirror_changed = self.mirrors
+            && (replica.settings().is_mirrored != mirrors::is_mirrored(image, topic)
+                || replica.settings().is_fenced != switches::is_fenced(image, topic));
+        self.broker
+            || mirror_changed
+            || self.undo_topics.contains(topic.as_str())
+            || !has_same_config(before, image, topic)
+    }
+}
 
 impl PartitionManager {
     /// Computes the settings of a topic's replicas from the broker's configuration and `image`.
@@ -57,38 +83,70 @@ impl PartitionManager {
         }
     }
 
-    /// Gives the replicas their new settings after the metadata has changed from `before` to
-    /// `image`. First finds out what has changed, and returns if nothing has. Then recomputes the
-    /// settings of the topics concerned. Only a change of the broker's settings, or of a mirror,
-    /// visits all replicas.
-    pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
-        let config = self.spec.config.load_full();
+    /// Finds out what has changed with `config` and `image`. `undo_changes` is the result of
+    /// `update_undo_state`.
+    fn find_changes(
+        &self,
+        config: &Arc<Config>,
+        before: &Image,
+        image: &Image,
+        undo_changes: Vec<Limits>,
+    ) -> Changes {
         // The healer, which moves replicas by itself, stores its journal among the broker's
         // settings every few seconds. No log depends on the journal, so that is no change here.
-        let broker_changed = !Arc::ptr_eq(&config, &self.config)
-            && !healer_journal::is_only_change(&self.config, &config);
+        let config_changed = !Arc::ptr_eq(config, &self.config)
+            && !healer_journal::is_only_change(&self.config, config);
+        let undo_concerns_broker = undo_changes
+            .iter()
+            .any(|change| ResourceType(change.resource_type) != ResourceType::TOPIC);
 
-        // `vltava undo` needs to know when a topic of each name was deleted or restored.
-        self.reused_names.update(before, image);
-        // A "limit" is a change of retention or cleanup policy that `vltava undo` can still revert,
-        // so the logs keep what it deletes. These are the limits that have just begun or ceased to
-        // be revertible. One that concerns a broker's default affects all topics.
-        let limits = self.update_limits(before, image);
-        let broker_changed = broker_changed
-            || limits.iter().any(|limit| ResourceType(limit.resource_type) != ResourceType::TOPIC);
-        let topics_with_new_limits =
-            HashSet::<Arc<str>>::from_iter(limits.into_iter().map(|limit| limit.resource.into()));
         // Mirrors, undo and tables keep their state in special entries of the configuration, the
         // "copies". If only entries of undo and tables differ, no mirror has changed.
-        let same_mirrors = image
+        let mirrors = image
             .configs
             .differing_copies(&before.configs)
-            .all(|key| key.starts_with(UNDO) || key.starts_with(TABLE));
-        if !broker_changed
-            && topics_with_new_limits.is_empty()
-            && same_mirrors
-            && image.configs.is_same(&before.configs)
-        {
+            .any(|key| !key.starts_with(UNDO) && !key.starts_with(TABLE));
+        Changes {
+            broker: config_changed || undo_concerns_broker,
+            mirrors,
+            undo_topics: undo_changes.into_iter().map(|change| change.resource.into()).collect(),
+        }
+    }
+
+    /// Returns the replicas that `changes` may affect. Only a change of the broker's settings, or
+    /// of a mirror, needs a look at all replicas.
+    fn replicas_to_check(
+        &self,
+        changes: &Changes,
+        before: &Image,
+        image: &Image,
+    ) -> Vec<Arc<Replica>> {
+        if changes.broker || changes.mirrors {
+            return self.spec.table.all();
+        }
+        let changed_topics = image.configs.differing_topics(&before.configs);
+        BTreeSet::from_iter(changed_topics.iter().chain(&changes.undo_topics))
+            .into_iter()
+            .filter_map(|name| image.topics.by_name(name))
+            .flat_map(|topic| topic.registrations().map(|(id, _)| id))
+            .filter_map(|id| self.spec.table.get(&id))
+            .collect()
+    }
+
+    /// Gives the replicas their new settings after the metadata has changed from `before` to
+    /// `image`.
+    pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
+        let config = self.spec.config.load_full();
+        // The settings depend on what `vltava undo` can still revert, so update its state first.
+        self.reused_names.update(before, image);
+        let undo_changes = self.update_undo_state(before, image);
+
+        let changes = self.find_changes(&config, before, image, undo_changes);
+        let has_changes = changes.broker
+            || changes.mirrors
+            || !changes.undo_topics.is_empty()
+            || !image.configs.is_same(&before.configs);
+        if !has_changes {
             return;
         }
 
@@ -97,33 +155,15 @@ impl PartitionManager {
         self.opening.set(opening_max(&self.config));
         self.closing.set(opening_max(&self.config));
 
-        let replicas = if broker_changed || !same_mirrors {
-            self.spec.table.all()
-        } else {
-            let changed = image.configs.differing_topics(&before.configs);
-            BTreeSet::from_iter(changed.iter().chain(&topics_with_new_limits))
-                .into_iter()
-                .filter_map(|name| image.topics.by_name(name))
-                .flat_map(|topic| topic.registrations().map(|(id, _)| id))
-                .filter_map(|id| self.spec.table.get(&id))
-                .collect()
-        };
-
         let mut settings_by_topic = HashMap::new();
-        for replica in replicas {
+        for replica in self.replicas_to_check(&changes, before, image) {
             // Replicas of deleted topics keep their settings until they are removed.
-            if image.topics.by_id(replica.id.topic_id).is_none() {
+            let is_deleted = image.topics.by_id(replica.id.topic_id).is_none();
+            if is_deleted || !changes.affect(&replica, before, image) {
                 continue;
             }
 
             let topic = &replica.name.topic;
-            let same_mirror = same_mirrors
-                || (replica.settings().is_mirrored == mirrors::is_mirrored(image, topic)
-                    && replica.settings().is_fenced == switches::is_fenced(image, topic));
-            let is_same = has_same_config(before, image, topic) && same_mirror;
-            if !broker_changed && !topics_with_new_limits.contains(topic.as_str()) && is_same {
-                continue;
-            }
 
             let settings = settings_by_topic
                 .entry(topic.clone())

@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// Records that a repair has ended. If it failed, it is not tried again with the same leader.
-    pub(crate) fn repaired(&self, is_whole: bool) {
+    pub(crate) fn end_repair(&self, is_whole: bool) {
         let mut damage = self.damage.lock();
         if is_whole {
             *damage = None;
@@ -318,7 +318,7 @@ mod tests {
                 "that cuts nothing"
             );
         }
-        replica.repaired(false);
+        replica.end_repair(false);
         assert_eq!(replica.take_damage(), Ok(None), "the other one may be damaged elsewhere");
         lead(&replica, 2, 4, &[2, 3]);
         let recopied = Ok(Some(RepairMethod::Recopy(0)));
@@ -396,7 +396,7 @@ mod tests {
             assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
             lead(&replica, 2, 5, &[2]);
             assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Repair(0))));
-            replica.repaired(false);
+            replica.end_repair(false);
             lead(&replica, 1, 6, &[1, 2]);
             assert_eq!(replica.report_damage(7, &error), ErrorCode::CorruptMessage);
             lead(&replica, 1, 6, &[1, 2, 3]);
@@ -427,7 +427,7 @@ mod tests {
             assert_eq!(replica.take_damage(), Err(ErrorCode::KafkaStorageError));
             lead(&replica, 2, 4, &[2]);
             assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Repair(0))));
-            replica.repaired(true);
+            replica.end_repair(true);
             assert_eq!(replica.take_damage(), Ok(None));
         });
     }

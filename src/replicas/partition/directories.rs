@@ -96,7 +96,7 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
     match fate {
         Fate::Deleted => undo.note_deletion(replica).await,
         Fate::Moved => {
-            if super::undo::has_notes(&undo.config.load(), replica) {
+            if super::undo::may_have_notes(&undo.config.load(), replica) {
                 undo.table.miss_note(undo.clock.now());
             }
             let logs = undo.logs.clone();
@@ -115,60 +115,27 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
 /// an operator, or `vltava undo` keeps them to restore a deleted topic.
 ///
 /// Replicas of the same name share a directory name, so they are created and removed in turn, and
-/// `ticket` is this replica's place in that queue. `keeping` is a token that is held until the
-/// directory is renamed and listed for `vltava undo`.
+/// `ticket` is this replica's place in that queue. While `undo_pending` is held, the node knows
+/// that its list of folders for `vltava undo` is not complete yet.
 pub(super) async fn remove_replica(
     undo: Undo,
     supervisor: Addr<Supervisor>,
     replica: Arc<Replica>,
     mut ticket: Ticket,
-    keeping: Arc<()>,
+    undo_pending: Arc<()>,
     fate: Fate,
 ) {
     let logs = undo.logs.clone();
     ticket.until_turn().await;
-    // Saves what must outlive the replica. From here on `fate` is either `Deleted` or `Kept`.
     let fate = prepare_removal(&undo, &replica, fate).await;
-
-    // A "stray" is a directory that no replica uses, and that only an operator removes.
-    let make_name = if fate == Fate::Kept { names::stray } else { names::deleted };
-    let new_name = make_name(&replica.name, Uuid::random());
-    let name_for_actor = new_name.clone();
-    let logs_for_actor = logs.clone();
-    let log_dir = replica.log_dir();
-    // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
-    let renamed = replica
-        .with_log(move |log| {
-            // `note_stray` lists the directory only if its new name is that of a stray.
-            log.rename_dir(&name_for_actor)
-                .inspect(|path| logs_for_actor.note_stray(log_dir, path.clone()))
-        })
-        .await;
-    // End the partition's actor. The supervisor's reply only says whether the actor existed.
-    let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
-    let renamed = match renamed {
-        Ok(renamed) => {
-            // Remove the log's entries from the checkpoint files.
-            logs.forget(replica.log_dir(), &replica.name);
-            renamed
-        }
-        // The log could not be opened, so rename its directory directly.
-        Err(_) => {
-            let logs = logs.clone();
-            let closed = replica.clone();
-            let renaming = move || rename_closed(&logs, &closed, new_name);
-            // Give up if the directory belongs to another topic, or the work could not run.
-            let Ok(Some(renamed)) = replica.device().run_to_end(renaming).await else { return };
-            renamed
-        }
-    };
+    let Some(renamed) = rename_and_stop(&logs, &supervisor, &replica, fate).await else { return };
 
     let is_kept_for_undo = match &renamed {
         Ok(path) if fate == Fate::Deleted => undo.list(&replica, path.clone()).await,
         _ => false,
     };
     // The next replica of this name may start.
-    drop((ticket, keeping));
+    drop((ticket, undo_pending));
 
     match renamed {
         Ok(_) if is_kept_for_undo => {}
@@ -192,6 +159,49 @@ pub(super) async fn remove_replica(
             tracing::error!(partition = %replica.name, %error, "cannot rename the directory of a deleted partition")
         }
     }
+}
+
+/// Renames the directory of a removed replica to show its `fate`, and ends its actor. Returns the
+/// new path or the disk's error. Returns `None` if no rename was tried, because the directory
+/// belongs to another topic or the work could not run.
+async fn rename_and_stop(
+    logs: &Arc<LogManager>,
+    supervisor: &Addr<Supervisor>,
+    replica: &Arc<Replica>,
+    fate: Fate,
+) -> Option<Result<PathBuf, Error>> {
+    // A "stray" is a directory that no replica uses, and that only an operator removes.
+    let make_name = if fate == Fate::Kept { names::stray } else { names::deleted };
+    let new_name = make_name(&replica.name, Uuid::random());
+    let name_for_actor = new_name.clone();
+    let logs_for_actor = logs.clone();
+    let log_dir = replica.log_dir();
+    // Rename first: if the process dies now, the next start finds a deleted directory and not a partition.
+    let actor_reply = replica
+        .with_log(move |log| {
+            // `note_stray` lists the directory only if its new name is that of a stray.
+            log.rename_dir(&name_for_actor)
+                .inspect(|path| logs_for_actor.note_stray(log_dir, path.clone()))
+        })
+        .await;
+    // End the partition's actor. The supervisor's reply only says whether the actor existed.
+    let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
+
+    if let Ok(renamed) = actor_reply {
+        // Remove the log's entries from the checkpoint files.
+        logs.forget(replica.log_dir(), &replica.name);
+        return Some(renamed);
+    }
+
+    // The log could not be opened, so rename its directory directly.
+    let logs = logs.clone();
+    let closed = replica.clone();
+    replica
+        .device()
+        .run_to_end(move || rename_closed(&logs, &closed, new_name))
+        .await
+        .ok()
+        .flatten()
 }
 
 /// Renames the directory of a replica whose log cannot be opened. Returns `None`, and leaves the

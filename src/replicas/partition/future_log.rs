@@ -168,7 +168,8 @@ pub(super) enum Swapped {
 }
 
 /// Opens the copy, or creates it. An earlier copy is continued if it still matches the log, and is
-/// emptied otherwise. `truncations` is the log's current count of truncations.
+/// emptied otherwise. `truncations` is the log's current count of truncations, which is stored so
+/// that the swap notices a later truncation.
 pub(super) fn open(
     logs: &LogManager,
     moving: &Move,
@@ -177,7 +178,7 @@ pub(super) fn open(
 ) -> Result<FutureLog, Error> {
     // Whether this process has opened the copy before. A sync of it may have failed then.
     let is_reopened = moving.is_reopened.swap(true, Ordering::AcqRel);
-    // An earlier attempt has synced the records below this offset, so they are not copied again.
+    // An earlier attempt has synced the copy up to this offset. `moving.view` is the copy's view.
     let recovery_point = moving.view().recovery_point();
 
     // Sync the directory that contains the source log, whose name may not be on the disk yet if it
@@ -207,21 +208,28 @@ pub(super) fn open(
     }
 
     let source = moving.replica.shared_view();
-    // A copy that an earlier process has begun (`resumed`) may be outdated. The source may have
-    // been compacted while the copy's disk was away, and has all its tombstones only from
-    // `complete_from` on. A copy that ends before that offset would keep deleted keys for ever.
-    let settings = log.settings();
-    let may_miss_tombstones = moving.resumed
-        && !is_reopened
-        && log.size() > 0
-        && (settings.compact
-            || logs.cleaned(moving.replica.log_dir(), &moving.replica.name).is_some())
-        && log.log_end_offset() < source.complete_from();
-    if may_miss_tombstones || !is_prefix(&log, source)? {
+    let is_from_earlier_process = moving.resumed && !is_reopened;
+    if (is_from_earlier_process && may_miss_tombstones(logs, &moving.replica, &log))
+        || !is_prefix(&log, source)?
+    {
         tracing::warn!(partition = %moving.replica.name, "an unfinished copy of a moving replica differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
     }
     Ok(FutureLog { log, replica: moving.replica.clone(), unsynced: 0, truncations })
+}
+
+/// Whether `copy`, which an earlier process has begun, may lack tombstones for keys that it has.
+///
+/// The replica's log may have been compacted while the copy's disk was away. It has all its
+/// tombstones only from `complete_from` on, so a copy that ends before that offset would keep
+/// deleted keys for ever.
+fn may_miss_tombstones(logs: &LogManager, replica: &Replica, copy: &Log) -> bool {
+    if copy.size() == 0 {
+        return false;
+    }
+    let is_or_was_compacted =
+        copy.settings().compact || logs.cleaned(replica.log_dir(), &replica.name).is_some();
+    is_or_was_compacted && copy.log_end_offset() < replica.shared_view().complete_from()
 }
 
 /// Renames away a stale directory with the partition's name in the move's target log directory. An earlier process left

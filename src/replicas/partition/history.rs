@@ -12,6 +12,10 @@ use vltava_protocol::error::Error;
 use vltava_protocol::log_ends::Inherited;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 
+/// The values for the `head` of [`Log::keep_outside`] that save all records before the tail, or none.
+const ALL_OLDER_RECORDS: Offset = Offset::MAX;
+const NO_OLDER_RECORDS: Offset = Offset::MIN;
+
 /// What the metadata has told a replica about past elections, and where its log has come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct History {
@@ -32,7 +36,7 @@ pub(crate) struct History {
     /// The first leader epoch of a topic that began with kept records.
     pub(super) restored_in: Option<LeaderEpoch>,
     /// Whether the replica has no log, because those records were gone.
-    pub(super) lacks_kept: bool,
+    pub(super) lacks_restored_records: bool,
 }
 
 /// The reason why records are cut from a follower's log.
@@ -76,7 +80,7 @@ impl History {
     /// Decides how the records of a cut at `offset` are kept. Returns the kind of folder, and the
     /// first offset that goes into it. `Tail` is for records that `acks=all` cannot have
     /// acknowledged, or that exist elsewhere. `Aside` raises an alarm.
-    fn judge(self, log: &Log, offset: Offset, why: Cut) -> (Kind, Offset) {
+    fn choose_folder(self, log: &Log, offset: Offset, why: Cut) -> (Kind, Offset) {
         let last_epoch =
             log.view().epochs().epoch_for_offset(log.log_end_offset() - 1).unwrap_or(NONE);
         // Whether all elections since the log's last record were clean.
@@ -104,7 +108,8 @@ impl History {
     /// them. `why` decides the kind of folder, and whether an alarm is logged.
     ///
     /// # Errors
-    /// Those of `cut`; and those of the disk, with nothing cut, if the records may have been committed.
+    /// Those of `cut`, and those of saving the records, in which case nothing is cut. A full disk is
+    /// an error only if `acks=all` may have acknowledged the records.
     pub(crate) fn keep_and_cut<T>(
         self,
         log: &mut Log,
@@ -118,20 +123,22 @@ impl History {
             return cut(log);
         }
 
-        // `kind` is `Aside` if `acks=all` may have acknowledged the records, which raises the
-        // alarm. `from` may lie after `offset`, if the first records need not be saved.
-        let (kind, from) = self.judge(log, offset, why);
+        // `save_from` lies after `offset` if the first records need not be saved.
+        let (kind, save_from) = self.choose_folder(log, offset, why);
         let end = log.log_end_offset();
-        // `keep_outside` saves the records before `head` and those from `from` on. So `MAX` saves
-        // the whole log, which is emptied in these two cases, and `MIN` saves only the tail.
-        let head =
-            if matches!(why, Cut::Whole(_) | Cut::Compacted) { Offset::MAX } else { Offset::MIN };
         let truncations = log.truncations();
-        let folder = match log.keep_outside(head, from, kind, now) {
+
+        let empties_log = matches!(why, Cut::Whole(_) | Cut::Compacted);
+        let saved = if empties_log {
+            log.keep_outside(ALL_OLDER_RECORDS, save_from, kind, now)
+        } else {
+            log.keep_outside(NO_OLDER_RECORDS, save_from, kind, now)
+        };
+        let folder = match saved {
             // A `Tail` folder is for records that were never committed, or exist elsewhere. A full
             // disk must not keep the replica out of sync for their sake.
             Err(error) if kind == Kind::Tail && error.is_disk_full() => None,
-            kept => kept?,
+            saved => saved?,
         };
 
         let result = cut(log);

@@ -76,42 +76,42 @@ impl PartitionManager {
         id: TopicIdPartition,
         registration: &PartitionRegistration,
     ) -> Home {
-        // The directory id in the metadata. A reserved id, such as "lost", names no directory.
-        let directory = registration.directory(self.spec.node_id);
-        let named = directory.filter(|directory| !is_reserved(directory));
-        let working = named.and_then(|named| working_dir(&self.spec.logs, named));
-        let usual = working.map_or(Home::Any, Home::Named);
+        let id_in_metadata = registration.directory(self.spec.node_id);
+        // A reserved id, such as "lost", names no directory.
+        let named_dir = id_in_metadata.filter(|id| !is_reserved(id));
+        let working_index = named_dir.and_then(|id| working_dir(&self.spec.logs, id));
+        let normal_home = working_index.map_or(Home::Any, Home::Named);
         // A log that was found counts wherever it is: a move was interrupted, or an operator has moved it.
         if self.has_found(name, id) {
-            return usual;
+            return normal_home;
         }
 
-        let is_directory_gone = match named {
-            // The metadata does not know the directory, and has a placeholder that is derived from
-            // the ids of all the node's disks. If these give another placeholder now, a disk was
-            // replaced, and the log may have been on it.
-            Some(named) if is_unknown_directory(named) => {
-                named != unknown_directory(&self.spec.logs)
+        let is_directory_gone = match named_dir {
+            // In place of a directory, the metadata has a placeholder that is derived from the ids
+            // of all the node's disks. If it has changed, a disk was replaced, maybe with the log.
+            Some(placeholder) if is_unknown_directory(placeholder) => {
+                let current_placeholder = unknown_directory(&self.spec.logs);
+                placeholder != current_placeholder
             }
-            Some(_) => working.is_none(),
-            None => directory == Some(DIRECTORY_LOST),
+            Some(_) => working_index.is_none(),
+            None => id_in_metadata == Some(DIRECTORY_LOST),
         };
         // Replicas that appear after the first applied metadata image are newly created.
         let is_from_earlier_run = !self.has_started;
         if is_directory_gone
-            || (is_from_earlier_run && self.has_trace_of_log(name, id, registration))
+            || (is_from_earlier_run && self.had_log_in_earlier_run(name, id, registration))
         {
             return Home::Missing;
         }
 
         if is_from_earlier_run && has_failed_directory(&self.spec.logs) {
             // The replica is from before the metadata recorded log directories.
-            if directory == Some(DIRECTORY_MIGRATING) {
+            if id_in_metadata == Some(DIRECTORY_MIGRATING) {
                 return Home::Missing;
             }
             return Home::Unknown;
         }
-        usual
+        normal_home
     }
 
     /// Whether a stray directory of the partition should become a new replica's log. The same rule
@@ -139,7 +139,7 @@ impl PartitionManager {
     }
 
     /// Whether an earlier process has left a trace of a log that was not found, whatever directory the metadata names.
-    fn has_trace_of_log(
+    fn had_log_in_earlier_run(
         &self,
         name: &TopicPartition,
         id: TopicIdPartition,
@@ -158,11 +158,11 @@ impl PartitionManager {
 
     /// Whether the node found a directory of this partition, with this topic id, when it started.
     pub(super) fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {
-        self.places.found_in(name).iter().any(|log_dir| self.is_own(*log_dir, name, id))
+        self.places.found_in(name).iter().any(|log_dir| self.has_topic_id(*log_dir, name, id))
     }
 
     /// Whether the directory with the partition's name belongs to this topic id, and not to a deleted topic.
-    pub(super) fn is_own(
+    pub(super) fn has_topic_id(
         &self,
         log_dir: usize,
         name: &TopicPartition,

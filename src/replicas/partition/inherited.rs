@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A crash may take the newest records from all replicas, and the older ones must still win then. So a report also
-//! names the earlier epochs of the leader's log. It needs no report before it, and replaces that.
+//! names the earlier epochs of the leader's log. Each report is complete, and replaces the last one.
 //!
 //! None of this holds for a mirror, whose records have the epochs of another cluster.
 
@@ -38,15 +38,19 @@ pub fn to_report(
 
     // If a leader epoch lies between the oldest uncommitted record and this leader, its leader may
     // have written other records at the same offsets.
-    let oldest_uncommitted = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
-    let may_have_rivals = high_watermark < epoch_start && oldest_uncommitted < leader_epoch - 1;
-    // After an unclean election, the metadata must not go on overruling the leader's own records.
+    let oldest_uncommitted_epoch = epochs.epoch_for_offset(high_watermark).unwrap_or(NONE);
+    let may_have_rivals =
+        high_watermark < epoch_start && oldest_uncommitted_epoch < leader_epoch - 1;
+    // An unclean election may choose a log whose records an earlier report has declared void. They
+    // are valid from then on, so a new report must replace that one.
     let log_epochs = epochs.entries().iter().rev().map(|entry| entry.epoch);
     let is_overruled = log_epochs.clone().any(|epoch| overrules(known, epochs, epoch));
+    if !may_have_rivals && !is_overruled {
+        return None;
+    }
 
     // Both calls of `is_planted` switch on a deliberate bug, which the simulator must find.
-    let is_due = (may_have_rivals || is_overruled) && !faults::is_planted("inherited-not-reported");
-    if !is_due {
+    if faults::is_planted("inherited-not-reported") {
         return None;
     }
 

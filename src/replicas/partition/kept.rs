@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::manager_actor::ManagerSpec;
 use super::undo::settle;
 use vltava_log::kept::{Bounds, Kept, Kind, Share};
-use vltava_metadata::{undo, unreadable};
+use vltava_metadata::{Image, undo, unreadable};
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::Millis;
 use vltava_runtime::task;
@@ -27,7 +27,8 @@ const SEARCH_MS: Millis = 60_000;
 /// The regular review of all folders.
 pub(super) struct Review {
     spec: ManagerSpec,
-    /// For each log directory, how many reviews have found each folder's replica in sync. Locked while one runs.
+    /// For each log directory, how many reviews have seen each folder with work to do. Locked while a
+    /// review runs.
     rounds: Vec<Mutex<HashMap<PathBuf, u32>>>,
     last_search: Mutex<Search>,
 }
@@ -41,6 +42,43 @@ struct Search {
     window_ms: Millis,
 }
 
+/// Spaces out costly work on a folder: it is due in the folder's first, second, fourth, eighth
+/// review, and so on. A folder that one review does not ask about begins again.
+struct Retries<'a> {
+    /// The number of reviews of each folder before this review.
+    before: HashMap<PathBuf, u32>,
+    /// The same, including this review.
+    counts: &'a mut HashMap<PathBuf, u32>,
+}
+
+impl Retries<'_> {
+    /// Counts this review for `folder`, and returns whether the work is due in it.
+    fn count_and_check(&mut self, folder: &Kept) -> bool {
+        let count = self.before.get(&folder.path).map_or(1, |count| count + 1);
+        self.counts.insert(folder.path.clone(), count);
+        count.is_power_of_two()
+    }
+}
+
+/// Returns the `folders` without the logs of deleted topics whose records an undo may still need.
+fn removable_folders(image: &Image, folders: &[Kept]) -> Vec<Kept> {
+    // A "displaced" topic has given up its name to a restored one, and has not yet returned under
+    // its new name. Nobody has asked to delete its records.
+    let displaced = undo::displaced(image);
+    // A later release may have written entries about restored topics that this one cannot read.
+    // Such a topic may need any log whose topic id appears in the entry's text.
+    let any_text = "";
+    let unreadable_keys = unreadable::mentioning(image, &format!("{UNDO}source:"), any_text);
+
+    let is_needed = |folder: &Kept| {
+        let Some(deleted_log) = &folder.whole else { return false };
+        let id = deleted_log.topic_id;
+        let mut texts = unreadable_keys.iter().filter_map(|key| image.configs.copies().get(*key));
+        displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
+    };
+    folders.iter().filter(|folder| folder.bytes == 0 || !is_needed(folder)).cloned().collect()
+}
+
 impl Review {
     pub(super) fn new(spec: &ManagerSpec) -> Arc<Self> {
         let rounds = spec.logs.dirs().iter().map(|_| Mutex::default()).collect();
@@ -52,22 +90,24 @@ impl Review {
         let now = self.spec.clock.monotonic();
         let window_ms = self.spec.config.load().undo_window_ms();
         let mut last_search = self.last_search.lock();
-        let searches = last_search.window_ms != window_ms
+        let is_search_due = last_search.window_ms != window_ms
             || (window_ms > 0 && now - last_search.time >= SEARCH_MS.min(window_ms / 4));
-        if searches {
+        if is_search_due {
             *last_search = Search { time: now, window_ms };
         }
 
         let folders = self.spec.logs.kept();
         let has_losses = !self.spec.logs.journal_losses().is_empty();
         for (log_dir, device) in self.spec.logs.devices().iter().cloned().enumerate() {
-            let has_work = searches
+            let has_work = is_search_due
                 || has_losses
                 || window_ms > 0
                 || folders.iter().any(|kept| kept.log_dir == log_dir);
             if has_work && self.spec.logs.is_working(log_dir) {
                 let review = self.clone();
-                task::spawn(async move { device.run(move || review.run(log_dir, searches)).await });
+                task::spawn(
+                    async move { device.run(move || review.run(log_dir, is_search_due)).await },
+                );
             }
         }
     }
@@ -80,14 +120,8 @@ impl Review {
     }
 
     /// Reviews the folders of one log directory, unless its last review is still running. Waits for
-    /// the disk. The steps are:
-    ///
-    /// 1. Update the list of folders. With `searches`, or if the disk lacks space, look on the disk
-    ///    for new folders with deleted records.
-    /// 2. Remove the records that were set aside and are back in their log.
-    /// 3. Remove what exceeds the bounds on age and size.
-    /// 4. Check the logs of deleted topics that have not been checked yet.
-    fn run(&self, log_dir: usize, searches: bool) {
+    /// the disk. With `is_search_due`, it first looks on the disk for new folders.
+    fn run(&self, log_dir: usize, is_search_due: bool) {
         let Some(mut rounds) = self.rounds[log_dir].try_lock() else { return };
         let logs = &self.spec.logs;
         let mut bounds = self.bounds(log_dir);
@@ -97,98 +131,90 @@ impl Review {
             journal.replay().confirm_losses();
         }
 
-        // A log adds deleted records to its folders without telling anybody, so list them anew.
-        // `lacking_bytes` is the space that must be freed by removing folders. Space that a log is
-        // about to free by itself is subtracted from it.
-        if searches || (bounds.window_ms > 0 && bounds.lacking_bytes > 0) {
-            for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
-                logs.note_folders(log_dir, &replica.name);
-                if bounds.lacking_bytes > 0 {
-                    let leaving = logs.bytes_leaving(log_dir, &replica.name);
-                    bounds.lacking_bytes = bounds.lacking_bytes.saturating_sub(leaving);
-                }
-            }
+        let is_undo_short_of_space = bounds.window_ms > 0 && bounds.lacking_bytes > 0;
+        if is_search_due || is_undo_short_of_space {
+            self.search_replica_folders(log_dir, &mut bounds);
         }
-        if searches {
+        if is_search_due {
             // Reread the notes in the directories of deleted topics, which may have been damaged or
             // repaired since.
             logs.review_deleted(log_dir);
         }
 
-        let mut folders = logs.kept();
-        folders.retain(|kept| kept.log_dir == log_dir);
-        // Forget the folders that an operator has removed. Tails are not checked: one failover may
-        // leave thousands, and no alarm depends on them.
-        folders.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
+        let folders = self.existing_folders(log_dir);
+        let mut retries = Retries { before: std::mem::take(&mut *rounds), counts: &mut rounds };
+        self.remove_recovered(&folders, &mut retries);
+        self.remove_excess(bounds, &folders);
+        self.check_deleted_logs(&folders, &mut retries);
+    }
 
-        // Remove the records that were set aside, once an electable replica has them in its log
-        // again. `rounds` counts the reviews of each folder. It is filled anew each time, so that
-        // it forgets the folders that this review passes over.
-        let rounds_before = std::mem::take(&mut *rounds);
+    /// Lists the folders of all replicas in `log_dir` anew, since a log adds deleted records to its
+    /// folders without telling anybody. The space that the logs are about to free by themselves is
+    /// subtracted from the space that `bounds` asks to free.
+    fn search_replica_folders(&self, log_dir: usize, bounds: &mut Bounds) {
+        let logs = &self.spec.logs;
+        for replica in self.spec.table.filtered(|replica| replica.log_dir() == log_dir) {
+            logs.note_folders(log_dir, &replica.name);
+            if bounds.lacking_bytes > 0 {
+                let leaving = logs.bytes_leaving(log_dir, &replica.name);
+                bounds.lacking_bytes = bounds.lacking_bytes.saturating_sub(leaving);
+            }
+        }
+    }
+
+    /// Returns the folders in `log_dir`, and forgets those that an operator has removed.
+    fn existing_folders(&self, log_dir: usize) -> Vec<Kept> {
+        let mut folders = self.spec.logs.kept();
+        folders.retain(|kept| kept.log_dir == log_dir);
+        // Tails are not checked: one failover may leave thousands, and no alarm depends on them.
+        folders.retain(|kept| kept.kind == Kind::Tail || self.spec.logs.confirm_kept(kept));
+        folders
+    }
+
+    /// Removes the records that were set aside, once an electable replica has them in its log again.
+    fn remove_recovered(&self, folders: &[Kept], retries: &mut Retries<'_>) {
         for kept in folders.iter().filter(|kept| kept.kind == Kind::Aside) {
             let replica = self.spec.table.find(&kept.partition);
             let Some(replica) = replica.filter(|replica| replica.may_be_elected()) else {
                 continue;
             };
-            let round = rounds_before.get(&kept.path).map_or(1, |round| round + 1);
-            rounds.insert(kept.path.clone(), round);
+            // A comparison reads the whole folder, so it is repeated less and less often.
+            let is_due = retries.count_and_check(kept);
             let files = &**self.spec.logs.files();
             let is_compacted = replica.settings().log.compact;
-            // A comparison reads the whole folder, so it is repeated less and less often.
             if let Some(view) = replica.open_view()
-                && round.is_power_of_two()
+                && is_due
                 && kept.is_back_in(files, &view, is_compacted).unwrap_or(false)
             {
                 self.remove(kept, "the log has them again");
             }
         }
+    }
 
-        self.enforce(bounds, &folders);
-
-        // Check and sync the logs of deleted topics whose last epoch is not known yet. This too is
-        // retried less and less often.
-        for kept in &folders {
-            // `whole` is set if the folder is the whole log of a deleted topic.
-            let lacks_epoch = kept.whole.as_ref().is_some_and(|whole| whole.epoch.is_none());
-            if !lacks_epoch {
-                continue;
-            }
-            let round = rounds_before.get(&kept.path).map_or(1, |round| round + 1);
-            rounds.insert(kept.path.clone(), round);
-            if round.is_power_of_two() {
-                // Checks and syncs the log, and stores its last epoch.
-                settle(logs, kept, self.spec.clock.now());
+    /// Checks and syncs the logs of deleted topics whose last epoch is not known yet, and stores
+    /// that epoch.
+    fn check_deleted_logs(&self, folders: &[Kept], retries: &mut Retries<'_>) {
+        for kept in folders {
+            let Some(deleted_log) = &kept.whole else { continue };
+            if deleted_log.epoch.is_none() && retries.count_and_check(kept) {
+                settle(&self.spec.logs, kept, self.spec.clock.now());
             }
         }
     }
 
     /// Removes the `folders`, or their oldest records, that exceed `bounds`. The logs of topics
     /// that an undo may still need are spared.
-    fn enforce(&self, bounds: Bounds, folders: &[Kept]) {
+    fn remove_excess(&self, bounds: Bounds, folders: &[Kept]) {
         if bounds.exceeded(folders).is_empty() {
             return;
         }
 
         let image = self.spec.table.image.load();
-        // A "displaced" topic has given up its name to a restored one, and has not yet returned
-        // under its new name. Nobody has asked to delete its records.
-        let displaced = undo::displaced(&image);
-        // The keys of those entries about restored topics that this release cannot read. Such a
-        // topic may need any log whose topic id appears in the entry's text.
-        let sources = unreadable::mentioning(&image, &format!("{UNDO}source:"), "");
-        let is_needed = |kept: &Kept| {
-            let Some(deleted_log) = &kept.whole else { return false };
-            let id = deleted_log.topic_id;
-            let mut texts = sources.iter().filter_map(|key| image.configs.copies().get(*key));
-            displaced.contains(&id) || texts.any(|text| text.contains(&id.to_string()))
-        };
-        let removable = Vec::from_iter(
-            folders.iter().filter(|kept| kept.bytes == 0 || !is_needed(kept)).cloned(),
-        );
+        let removable = removable_folders(&image, folders);
 
-        for (kept, share) in bounds.exceeded(&removable) {
+        for (kept, portion) in bounds.exceeded(&removable) {
             let folder = kept.path.display();
-            match share {
+            match portion {
                 Share::All => self.remove(
                     kept,
                     "they are older than the time for which they are kept, or the disk \

@@ -66,8 +66,9 @@ impl Surveyor {
             if began.elapsed() >= SURVEY_MAX {
                 break;
             }
-            let asked =
-                chunk.iter().map(async |(_, replica)| (replica.id, self.ask(replica).await));
+            let asked = chunk
+                .iter()
+                .map(async |(_, replica)| (replica.id, self.election_offer(replica).await));
             report.extend(together(asked).await);
         }
         let is_whole = report.len() == replicas.len();
@@ -81,40 +82,43 @@ impl Surveyor {
             && replica.shared_view().missing_start().is_none()
     }
 
-    /// Returns the replica's leader epoch, and what it can offer in an election: a log with a known
-    /// end, nothing at all, or `Unknown` if its log may have records but cannot be read now.
-    async fn ask(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
+    /// Returns the replica's leader epoch, and what it can offer in an election:
+    ///
+    /// - `Log`: a log with a known end.
+    /// - `Unserved`: the same, but it has damage or cannot serve now. It loses a tie.
+    /// - `Nothing`: certainly no usable records.
+    /// - `Unknown`: its log may have records, but cannot be read now.
+    async fn election_offer(&self, replica: &Replica) -> (LeaderEpoch, Holding) {
         let epoch = replica.leader_epoch();
-        // The report by which an earlier leader has overruled uncommitted records (see the module
-        // `inherited`). It does not apply to a mirror, whose epochs are another cluster's.
+        // An earlier leader may have told the controller which records it has committed. Other
+        // records at the same offsets do not count towards this log's end. That does not apply to a
+        // mirror, whose epochs are another cluster's.
         let mut inherited = replica.history().inherited;
         if inherited.is_some() && replica.settings().is_mirrored {
             inherited = None;
         }
         // Ask inside the partition's actor, so that any append of an earlier epoch is written
-        // first.
-        let asked = replica
-            .device()
-            .unless_stuck(replica.with_log(move |log| reliable_end(log, epoch, inherited)))
-            .await;
+        // first. There is no answer if the disk is stuck or the log does not open.
+        let asking = replica.with_log(move |log| reliable_end(log, epoch, inherited));
+        let log_end = replica.device().unless_stuck(asking).await.ok().and_then(Result::ok);
 
         let status = replica.status();
         // A log counts as missing only if all disks work. Otherwise it may be on the failed one.
         let is_missing = status.lacks_log() && !has_failed_directory(&self.logs);
-        // An unusable log that is known to be the best must not be passed over without an operator.
+        // An unusable log counts as empty only if the replica is neither in sync nor an eligible
+        // leader. Otherwise it may be the best log, and only an operator may give it up.
         let is_useless = status == Status::Offline(Cause::Unusable) && !replica.may_be_elected();
-        let holding = match asked {
-            // A replica that has damage, or cannot serve now, loses to another with the same end.
-            Ok(Ok(end)) if !replica.is_offline() => {
+        let holding = match log_end {
+            Some(end) if !replica.is_offline() => {
                 if self.serves_all(replica) {
                     Holding::Log(end)
                 } else {
                     Holding::Unserved(end)
                 }
             }
-            // `lacks_kept`: the topic was restored by an undo, and this replica's records were
-            // gone.
-            _ if is_missing || is_useless || replica.history().lacks_kept => Holding::Nothing,
+            _ if is_missing || is_useless || replica.history().lacks_restored_records => {
+                Holding::Nothing
+            }
             _ => Holding::Unknown,
         };
         (epoch, holding)

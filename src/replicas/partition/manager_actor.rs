@@ -125,7 +125,7 @@ pub struct PartitionManager {
     /// Replicas whose actors were started and may not take messages yet.
     pub(super) started: Vec<Arc<Replica>>,
     /// Starts of replicas that wait for a deleted one of the same name.
-    pub(super) late: Vec<JoinHandle<()>>,
+    pub(super) delayed_starts: Vec<JoinHandle<()>>,
     /// The partitions whose replica was replaced because its log was unusable. That is done once for each: if the new
     /// log fails too, the cause is not the log.
     pub(super) replaced: HashSet<TopicIdPartition>,
@@ -158,7 +158,7 @@ impl PartitionManager {
             settings: TopicSettings::default(),
             config,
             started: Vec::new(),
-            late: Vec::new(),
+            delayed_starts: Vec::new(),
             replaced: HashSet::new(),
             log_failures: 0,
             agreed: None,
@@ -228,8 +228,9 @@ impl PartitionManager {
             // Each log directory keeps a note of how far the producer ids have been given out.
             self.note_producer_ids(image.next_producer_id);
         }
-        // This does something only once, for the first image after the registration.
-        self.set_strays_aside(&image);
+        if !self.has_started && self.is_registered_in(&image) {
+            self.finish_start(&image);
+        }
         self.publish_applied_offset(image.provenance.offset);
     }
 
@@ -266,27 +267,28 @@ impl PartitionManager {
         let started = std::mem::take(&mut self.started);
         let supervisor = match self.watch.supervisor() {
             Some(supervisor) if !started.is_empty() => supervisor,
+            // There is no new actor to wait for.
             _ => return table.set_applied_offset(offset),
         };
 
-        // A replica starts late if a deleted one of the same name has to be removed first.
-        let late = std::mem::take(&mut self.late);
+        // A start is delayed if a deleted replica of the same name has to be removed first.
+        let delayed_starts = std::mem::take(&mut self.delayed_starts);
+        // Opening a log creates its directory. Nothing happens until this future is awaited below.
         let to_open = started
             .into_iter()
             .filter(|replica| !replica.is_offline() && self.must_open_at_once(replica))
             .collect();
-        // Nothing happens until this future is awaited below.
         let making_dirs = make_dirs(self.opening.clone(), to_open);
 
         task::spawn(async move {
-            let all_late = async {
-                for start in late {
+            let all_started = async {
+                for start in delayed_starts {
                     // An error means that the node is stopping.
                     let _ = start.await;
                 }
             };
-            // A replica that is even later must not hold up the metadata of all others.
-            let _ = tokio::time::timeout(LATE_MAX, all_late).await;
+            // Wait only briefly: one delayed replica must not hold up the metadata of all others.
+            let _ = tokio::time::timeout(LATE_MAX, all_started).await;
             // The supervisor answers when the new actors take messages. An error means that it has
             // ended, and all replicas with it.
             let _ = supervisor.send(Settle).await;
@@ -315,15 +317,9 @@ impl PartitionManager {
         }
     }
 
-    /// Renames the directories of partitions that are not assigned to this node ("strays"): they
-    /// were deleted or moved while it was down. Their records stay on the disk.
-    ///
-    /// Runs once, for the first image that has the registration of this process, since that image
-    /// includes all earlier decisions.
-    fn set_strays_aside(&mut self, image: &Image) {
-        if self.has_started || !self.is_registered_in(image) {
-            return;
-        }
+    /// Deals with what the node has found on its disks at its start. Runs once, for the first image
+    /// that has the registration of this process, since that image includes all earlier decisions.
+    fn finish_start(&mut self, image: &Image) {
         self.has_started = true;
         // Only now is the metadata current enough to tell which offline replicas may start empty,
         // and copy their records from the leader.
@@ -334,8 +330,12 @@ impl PartitionManager {
         let strays = self
             .places
             .take_strays(|name| !assigned.contains(name) && name.topic != METADATA_TOPIC);
+        self.remove_abandoned_copies();
+        self.set_strays_aside(strays);
+    }
 
-        // Remove the unfinished copies from moves between log directories that were not resumed.
+    /// Removes the unfinished copies from moves between log directories that were not resumed.
+    fn remove_abandoned_copies(&mut self) {
         let moves = self.spec.table.moves();
         let moving: HashSet<_> = moves.iter().map(|moving| &moving.replica.name).collect();
         let abandoned_copies = self
@@ -345,17 +345,22 @@ impl PartitionManager {
             .map(|(_, path)| path)
             .collect();
         self.remove_dirs(abandoned_copies);
+    }
 
-        // Hold each name until its directory is renamed, because the topic may be created again.
+    /// Renames, in the background, the directories of partitions that were deleted or moved while
+    /// this node was down ("strays"). Each comes with its log directory. Their records stay.
+    fn set_strays_aside(&self, strays: Vec<(TopicPartition, usize)>) {
+        // The topic may be created again. So take a ticket in the queue for each name, which makes a
+        // new replica wait until the directory is renamed.
         let strays: Vec<_> = strays
             .into_iter()
             .map(|(name, log_dir)| (self.spec.names.lock().join(&name), name, log_dir))
             .collect();
         let undo = self.undo();
         // While this token lives, the node knows that it has yet to list folders for `vltava undo`.
-        let keeping = self.spec.table.keeping();
+        let undo_pending = self.spec.table.keeping();
         task::spawn(async move {
-            let _keeping = keeping;
+            let _undo_pending = undo_pending;
             for (mut ticket, name, log_dir) in strays {
                 ticket.until_turn().await;
                 let undo = undo.clone();
@@ -452,6 +457,36 @@ impl PartitionManager {
         self.start_replicas(started);
     }
 
+    /// Returns the log directory of the old log that a new replica adopts, if it has no log of its
+    /// own. The old log is a stray (a directory that was set aside), or the one that `vltava undo`
+    /// has kept of the deleted topic that this topic restores.
+    fn claim_old_log(
+        &mut self,
+        replica: &Replica,
+        image: &Image,
+        registration: &PartitionRegistration,
+    ) -> Option<usize> {
+        let name = &replica.name;
+        let may_adopt = self.wants_stray(replica, image, registration);
+        // The directory is renamed later, when the log is opened.
+        replica.may_adopt_old_log.store(may_adopt, Ordering::Release);
+        if !may_adopt {
+            return None;
+        }
+
+        let old_log = self
+            .spec
+            .logs
+            .find_stray(name, replica.id.topic_id)
+            .or_else(|| self.undo().deleted_log_for(replica))?;
+        if self.has_found(name, replica.id) {
+            return None;
+        }
+        // A directory of this name on any other disk is not this replica's, and becomes a stray.
+        self.places.disown(name, old_log.log_dir);
+        Some(old_log.log_dir)
+    }
+
     /// Gives a new replica its log directory, or takes it offline if its log is missing.
     fn assign_log_dir(
         &mut self,
@@ -460,37 +495,18 @@ impl PartitionManager {
         registration: &PartitionRegistration,
     ) {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
-        let may_start_empty = replica.settings().config.unclean_leader_election_enable
+        let may_lose_records = replica.settings().config.unclean_leader_election_enable
             && !has_failed_directory(&self.spec.logs);
-        let name = &replica.name;
-        let id = replica.id;
-
-        // A replica that has no log of its own may adopt an old one, and then goes to the log
-        // directory of that log. The old log is a stray (a directory that was set aside), or the
-        // one that `vltava undo` has kept of the deleted topic that this topic restores.
-        let wants_stray = self.wants_stray(replica, image, registration);
-        replica.takes_stray.store(wants_stray, Ordering::Release);
-        let stray = if wants_stray {
-            self.spec.logs.find_stray(name, id.topic_id).or_else(|| self.undo().whole_for(replica))
-        } else {
-            None
-        };
-        let home = match stray {
-            Some(stray) if !self.has_found(name, id) => {
-                // A directory of this name on another disk is not this replica's, and becomes a
-                // stray.
-                self.places.disown(name, stray.log_dir);
-                Home::Named(stray.log_dir)
-            }
-            _ => self.home(name, id, registration),
+        let home = match self.claim_old_log(replica, image, registration) {
+            Some(log_dir) => Home::Named(log_dir),
+            None => self.home(&replica.name, replica.id, registration),
         };
 
         let required_dir = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
-            // The replica starts empty, which is safe if another one leads and this one cannot be
-            // elected (`may_copy`).
-            Home::Missing if may_start_empty || self.may_copy(image, registration) => None,
+            // The replica starts empty, if that is safe or the topic accepts the loss.
+            Home::Missing if may_lose_records || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");
                 let cause = if home == Home::Unknown { Cause::Unlocated } else { Cause::Missing };
@@ -502,20 +518,20 @@ impl PartitionManager {
         replica.set_log_dir(self.place(&replica.name, replica.id, required_dir));
     }
 
-    /// Chooses the log directory of a replica: one in which its log was found, else `required_dir`,
-    /// which the metadata names, else the one that an AlterReplicaLogDirs has asked for in advance,
-    /// else the one that the log manager picks. [`Places`] has the details.
+    /// Chooses the log directory of a replica. This function gathers the candidates, and
+    /// [`Places::place`] takes the first that exists:
+    ///
+    /// 1. A directory in which the log was found at the start, which `Places` remembers.
+    /// 2. `required_dir`, which the metadata names.
+    /// 3. The directory that an AlterReplicaLogDirs has asked for in advance.
+    /// 4. The directory that the log manager picks, by the number of replicas in each.
     fn place(
         &mut self,
         name: &TopicPartition,
         id: TopicIdPartition,
         required_dir: Option<usize>,
     ) -> usize {
-        // If the log was found in several directories, pick by topic id: one may belong to a deleted topic.
-        let required_dir = required_dir.or_else(|| match &*self.places.found_in(name) {
-            [] | [_] => None,
-            several => several.iter().copied().find(|log_dir| self.is_own(*log_dir, name, id)),
-        });
+        let required_dir = required_dir.or_else(|| self.choose_among_duplicates(name, id));
 
         let logs = &self.spec.logs;
         let config = self.spec.config.load();
@@ -528,9 +544,24 @@ impl PartitionManager {
             let dir = logs.dirs().get(*log_dir).filter(|dir| !dir.is_offline());
             dir.is_some_and(|dir| !takes_no_new_logs(dir.path()) && !dir.device().is_stuck())
         });
-        let choose_for_new_log =
-            |counts: &[usize]| requested_dir.or_else(|| logs.pick_dir(counts, takes_no_new_logs));
-        self.places.place(name, required_dir, choose_for_new_log)
+        self.places.place(name, required_dir, |replica_counts: &[usize]| {
+            requested_dir.or_else(|| logs.pick_dir(replica_counts, takes_no_new_logs))
+        })
+    }
+
+    /// If a log of this name was found in several log directories, returns the one with the right
+    /// topic id. The others may belong to a deleted topic.
+    fn choose_among_duplicates(
+        &self,
+        name: &TopicPartition,
+        id: TopicIdPartition,
+    ) -> Option<usize> {
+        match &*self.places.found_in(name) {
+            [] | [_] => None,
+            several => {
+                several.iter().copied().find(|log_dir| self.has_topic_id(*log_dir, name, id))
+            }
+        }
     }
 
     fn topic_gone(&mut self, topic: &TopicImage) {
@@ -560,14 +591,14 @@ impl PartitionManager {
         self.remove(replica, fate);
     }
 
-    /// Removes a replica from the table, ends its actor, and renames its directory.
+    /// Removes a replica from the table. Its actor is ended and its directory renamed in the
+    /// background. `fate` says whether its records are then deleted, or kept for an operator.
     fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
         self.spec.table.change(|table| table.remove(replica));
-        // Forget its log directory, since a later topic of the same name may use another. `copy` is
-        // what an unfinished move between log directories has left.
-        let copy = self.places.forget(&replica.name, replica.log_dir());
+        // Forget its log directory, since a later topic of the same name may use another.
+        let copy_of_unfinished_move = self.places.forget(&replica.name, replica.log_dir());
         if fate != Fate::Kept {
-            self.remove_dirs(Vec::from_iter(copy));
+            self.remove_dirs(Vec::from_iter(copy_of_unfinished_move));
         }
         if let Some(moving) = self.spec.table.moving(&replica.id) {
             moving.cancel();
@@ -580,15 +611,15 @@ impl PartitionManager {
         replica.shared_view().waiters().wake_all();
 
         let Some(supervisor) = self.watch.supervisor() else { return };
-        // A new replica of this name must wait until the directory is renamed.
+        // Queue for the name: a new replica of this name must wait until the directory is renamed.
         let ticket = self.spec.names.lock().join(&replica.name);
-        let keeping = self.spec.table.keeping();
+        let undo_pending = self.spec.table.keeping();
         task::spawn(remove_replica(
             self.undo(),
             supervisor,
             replica.clone(),
             ticket,
-            keeping,
+            undo_pending,
             fate,
         ));
     }

@@ -458,9 +458,9 @@ impl MoveTask {
         let moving = self.moving.clone();
         let now = self.spec.clock.now();
         let (reply, answer) = oneshot::channel();
-        let has_notes = undo::has_notes(&self.spec.config.load(), &moving.replica);
+        let may_have_notes = undo::may_have_notes(&self.spec.config.load(), &moving.replica);
         let work = move |source| {
-            if has_notes {
+            if may_have_notes {
                 undo::note_loss(&logs, &moving.replica, &copy.log.dir(), now);
             }
             let (log, swapped) = future_log::swap(&logs, &moving, source, copy, now)?;
@@ -476,7 +476,7 @@ impl MoveTask {
     fn done(&self, old_dir: usize) {
         let replica = &self.moving.replica;
         tracing::info!(partition = %replica.name, to = self.moving.to, from = old_dir, "a replica has moved");
-        if undo::has_notes(&self.spec.config.load(), replica) {
+        if undo::may_have_notes(&self.spec.config.load(), replica) {
             self.spec.table.miss_note(self.spec.clock.now());
         }
         self.spec.table.end_move(&self.moving);

@@ -136,24 +136,11 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
     let Some(guard) = CompactionGuard::if_free(&spec.state, replica.id) else { return Ok(()) };
     let logs = spec.logs.clone();
     let now = spec.clock.now();
-    // Returns whether the first segment must still be rewritten.
-    let erase = move |log: &mut Log| {
-        // A folder that still exists has records that were deleted after the order. Restoring them
-        // needs the log's segments, so leave the log alone.
-        if !files::folders(&**logs.files(), &log.dir())?.is_empty() {
-            return Ok(false);
-        }
-        // Remove the files of deleted segments at once, whatever their delay.
-        log.remove_due(Millis::MAX)?;
-        if has_deleted(log.view())? {
-            log.erase_deleted(now)?;
-        }
-        has_deleted(log.view())
-    };
-    let needs_rewrite = replica.with_log_blocking(erase).await??;
+    let needs_rewrite =
+        replica.with_log_blocking(move |log| erase_whole_segments(&logs, log, now)).await??;
     if needs_rewrite {
         // The log starts inside its first segment. The cleaner's code rewrites that segment without
-        // the records before the start.
+        // the records before the start. Nobody cancels this work, so `wanted` stays set.
         let spec = spec.clone();
         let replica = replica.clone();
         let wanted = Arc::new(AtomicBool::new(true));
@@ -164,8 +151,26 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
     Ok(())
 }
 
-/// Lists the places in a log directory that have deleted records of a topic, or may have. Waits for
-/// the disk.
+/// Erases the deleted records that can go without rewriting a segment. Returns whether the first
+/// segment must be rewritten to erase the rest.
+fn erase_whole_segments(logs: &LogManager, log: &mut Log, now: Millis) -> Result<bool, Error> {
+    // `erase_folders` has removed the undo folders that the order covers. Any that is left is for a
+    // later deletion. Undoing that needs the log's segments, so leave the log alone.
+    let undo_folders = files::folders(&**logs.files(), &log.dir())?;
+    if !undo_folders.is_empty() {
+        return Ok(false);
+    }
+
+    // Remove the files of deleted segments at once, whatever their delay.
+    log.remove_due(Millis::MAX)?;
+    if has_deleted(log.view())? {
+        log.erase_deleted(now)?;
+    }
+    has_deleted(log.view())
+}
+
+/// Lists the places in a log directory that have deleted records of a topic, or may have. The disk's
+/// journal may have such records too, but is emptied instead of listed. Waits for the disk.
 pub(super) fn find_traces(
     logs: &LogManager,
     log_dir: usize,
@@ -174,17 +179,9 @@ pub(super) fn find_traces(
 ) -> io::Result<Vec<String>> {
     let disk = &**logs.files();
     let mut traces = Vec::new();
-    let stray = |partition: &TopicPartition| names::stray(partition, Uuid::ZERO);
     for directory in logs.discover_in(log_dir).map_err(io::Error::other)? {
         let Some(partition) = named_partition(&directory) else { continue };
-        // The names of stray and deleted directories may be shortened, so compare them in that
-        // form.
-        let is_whole_name =
-            matches!(directory.kind, Directory::Partition(_) | Directory::Future(_));
-        let belongs_to_topic = partition.topic == topic
-            || (!is_whole_name
-                && stray(partition) == stray(&TopicPartition::new(topic, partition.partition)));
-        if !belongs_to_topic {
+        if !may_belong_to(&directory, partition, topic) {
             continue;
         }
 
@@ -200,8 +197,8 @@ pub(super) fn find_traces(
         find_traces_in_log(logs, &directory.path, &view, &mut traces)?;
     }
 
-    // The disk's journal has copies of recent records. Erase its entries, and report the journal
-    // files that were kept apart from it.
+    // The disk's journal has copies of recent records, so empty it. Journal files that could not be
+    // replayed stay until an operator removes them, so report these.
     let dir = &logs.dirs()[log_dir];
     if let Some(journal) = dir.journal() {
         journal.renew()?;
@@ -212,6 +209,20 @@ pub(super) fn find_traces(
     // Sync the directory, so that a power failure cannot bring back files that were found erased.
     disk.fsync_dir(dir.path())?;
     Ok(traces)
+}
+
+/// Whether `directory`, whose name shows `partition`, may be one of `topic`.
+fn may_belong_to(directory: &Discovered, partition: &TopicPartition, topic: &str) -> bool {
+    if partition.topic == topic {
+        return true;
+    }
+    if matches!(directory.kind, Directory::Partition(_) | Directory::Future(_)) {
+        return false;
+    }
+    // A stray or deleted directory may have only the beginning of a long topic name. So shorten both
+    // names in that way, and compare them.
+    let shortened = |partition: &TopicPartition| names::stray(partition, Uuid::ZERO);
+    shortened(partition) == shortened(&TopicPartition::new(topic, partition.partition))
 }
 
 /// Adds to `traces` what may have deleted records in `dir`, the directory of the open log `view`:

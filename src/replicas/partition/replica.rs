@@ -79,7 +79,7 @@ pub struct Replica {
     status: Mutex<Status>,
     redundancy: Mutex<ReplicaRedundancy>,
     /// Whether a stray of the partition is to become the log, when that is first opened.
-    pub(super) takes_stray: AtomicBool,
+    pub(super) may_adopt_old_log: AtomicBool,
     pub(super) history: Mutex<History>,
     pub(super) fitness: Fitness,
     /// The number of callers that wait for the next fetches of followers ([`Replica::still_leads`],
@@ -127,7 +127,7 @@ impl Replica {
             resigns_from: Mutex::new(Millis::MIN),
             status: Mutex::default(),
             redundancy: Mutex::default(),
-            takes_stray: AtomicBool::new(false),
+            may_adopt_old_log: AtomicBool::new(false),
             history: Mutex::default(),
             fitness: Fitness::default(),
             is_over_quota: AtomicBool::new(false),

@@ -17,6 +17,7 @@ use vltava_log::Log;
 use vltava_log::manager::LogManager;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::undo::{UndoManifest, Whole};
 use vltava_runtime::supervision::{AddChild, Child, Intensity};
 
 /// How long closing a log may take, including the wait for its permit. Kafka has no limit; a disk that takes longer
@@ -48,9 +49,12 @@ impl PartitionManager {
             // With a ticket, the actor starts only when that deleted replica is out of the way.
             match ticket {
                 None => supervisor.do_send(AddChild(child)),
-                Some(ticket) => {
-                    self.late.push(start_late(supervisor.clone(), replica.clone(), child, ticket))
-                }
+                Some(ticket) => self.delayed_starts.push(start_late(
+                    supervisor.clone(),
+                    replica.clone(),
+                    child,
+                    ticket,
+                )),
             }
         }
 
@@ -107,82 +111,139 @@ impl PartitionManager {
     }
 }
 
+/// What is known about a replica's directory before its log is opened. Opening creates or changes
+/// the directory, so these facts must be gathered first.
+struct Provenance {
+    /// Whether this process opens the log for the first time.
+    is_first_opening: bool,
+    /// If `vltava undo` is restoring the log from kept records: their description.
+    restored: Option<(UndoManifest, Whole)>,
+    /// Whether a coordinator's notes for `vltava undo` may have been lost with an earlier directory.
+    may_lack_undo_notes: bool,
+    /// Whether the log comes from elsewhere, and so has no high watermark in the checkpoints.
+    is_adopted: bool,
+    /// Whether the log is from before an operator recovered the metadata from an older copy.
+    is_abandoned: bool,
+}
+
 /// Opens the log of a replica, and repairs what an earlier run or an operator has left. Waits for
 /// the disk.
-///
-/// A new replica may first get an old log: the one that `vltava undo` has kept of a deleted topic
-/// that is being restored, or a stray, which is a directory that was set aside earlier. After the
-/// opening, records that the replica must not serve are moved to a folder beside the log.
 fn open_log(
     logs: &Arc<LogManager>,
     undo: &Undo,
     replica: &Replica,
     now: Millis,
 ) -> Result<Log, Error> {
-    let is_first_opening = replica.shared_view().segments().is_empty();
-    let restored = undo.restore(replica)?;
-    // A coordinator's leader writes notes for `vltava undo` into its directory. If that directory
-    // is missing although the partition has had earlier leaders, such notes may be lost.
-    let lacks_notes = super::undo::has_notes(&undo.config.load(), replica)
-        && replica.leader_epoch() > 0
-        && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
-    // An adopted log comes from elsewhere, and has no high watermark in the checkpoints.
-    let is_adopted = take_stray(undo, replica)?
-        || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
-    // An abandoned log belongs to a history of the metadata that an operator has given up, so its
-    // leader epochs may rightly be ahead of the current metadata.
-    let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
-    if !is_abandoned {
-        // Refuses a log whose leader epochs are ahead of the metadata: they would be used twice.
+    let provenance = prepare_directory(logs, undo, replica)?;
+    // An abandoned log may rightly have leader epochs that are ahead of the recovered metadata.
+    if !provenance.is_abandoned {
         check_epoch(logs, replica)?;
     }
 
-    let view = replica.shared_view().clone();
-    let settings = replica.settings().log.clone();
-    let open =
-        |view, settings| logs.open_log(replica.log_dir(), view, settings, replica.owner(), now);
-    let mut log = match open(view.clone(), settings.clone()) {
-        Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
-            // The directory belongs to a deleted topic of the same name. Rename it, and try again.
-            undo.make_way(replica)?;
-            open(view, settings)?
-        }
-        opened => opened?,
-    };
+    let mut log = open_directory(logs, undo, replica, now)?;
+    if let Some(restored) = &provenance.restored {
+        finish_restore(logs, undo, replica, &mut log, restored, now)?;
+    }
+    cut_untrusted_records(replica, &mut log, &provenance, now)?;
 
-    if let Some(note) = &restored {
-        // This deletes nothing. It marks the restored log's start as ordered by a command, so that
-        // followers adopt it.
-        log.delete_records(log.log_start_offset())?;
-        // On the leader, this cuts the log at the note's end and ends its open transactions.
-        logs.finish_restored(
-            (replica.log_dir(), &mut log),
-            note,
-            &super::undo::committed(&undo.table, replica),
-            replica.leader_epoch(),
-            now,
-        )?;
-    }
-    if is_abandoned {
-        // Set aside the records of leader epochs that the current metadata has not reached.
-        leave_history(replica, &mut log, now)?;
-    }
-    if replica.is_alone() {
-        // A crash may have left a gap in the log. No other replica could fill it.
-        log.accept_gap();
-    } else if is_first_opening && !is_adopted {
-        // If a crash has taken the last batches of a closed segment, end the log there, and set the
-        // later records aside. Otherwise the replica could be elected with its gap.
-        cut_at_lost_tail(replica, &mut log, now)?;
-    }
-
-    replica.history.lock().is_adopted |= is_adopted && log.size() > 0;
-    if lacks_notes {
+    replica.history.lock().is_adopted |= provenance.is_adopted && log.size() > 0;
+    if provenance.may_lack_undo_notes {
         super::undo::note_loss(logs, replica, &log.dir(), now);
     }
     // List the folders beside the log, including those that were just made.
     logs.note_folders(replica.log_dir(), &replica.name);
     Ok(log)
+}
+
+/// Gives a new replica an old log if there is one for it, and finds out where its log comes from.
+///
+/// The old log is the one that `vltava undo` has kept of a deleted topic that is being restored, or
+/// a stray, which is a directory that was set aside earlier.
+fn prepare_directory(
+    logs: &LogManager,
+    undo: &Undo,
+    replica: &Replica,
+) -> Result<Provenance, Error> {
+    let is_first_opening = replica.shared_view().segments().is_empty();
+    let restored = undo.restore(replica)?;
+
+    // A coordinator's leader writes notes for `vltava undo` into its directory. If that directory
+    // is missing although the partition has had earlier leaders, such notes may be lost.
+    let may_have_had_notes =
+        super::undo::may_have_notes(&undo.config.load(), replica) && replica.leader_epoch() > 0;
+    let may_lack_undo_notes = may_have_had_notes
+        && logs.files().list(&logs.path_of(replica.log_dir(), &replica.name)?).is_err();
+
+    let has_taken_stray = take_stray(undo, replica)?;
+    // An "unlisted" log was put into the log directory while the node was stopped.
+    let is_adopted =
+        has_taken_stray || (is_first_opening && logs.is_unlisted(replica.log_dir(), &replica.name));
+    let is_abandoned = logs.is_abandoned(replica.log_dir(), &replica.name);
+    Ok(Provenance { is_first_opening, restored, may_lack_undo_notes, is_adopted, is_abandoned })
+}
+
+/// Opens or creates the log in the replica's directory.
+fn open_directory(
+    logs: &Arc<LogManager>,
+    undo: &Undo,
+    replica: &Replica,
+    now: Millis,
+) -> Result<Log, Error> {
+    let view = replica.shared_view().clone();
+    let settings = replica.settings().log.clone();
+    let open =
+        |view, settings| logs.open_log(replica.log_dir(), view, settings, replica.owner(), now);
+    match open(view.clone(), settings.clone()) {
+        Err(Error::Api(error)) if error.code == ErrorCode::InconsistentTopicId => {
+            // The directory belongs to a deleted topic of the same name. Rename it, and try again.
+            undo.retire_namesake(replica)?;
+            open(view, settings)
+        }
+        opened => opened,
+    }
+}
+
+/// Completes a log that `vltava undo` has restored from the kept records that `restored` describes.
+fn finish_restore(
+    logs: &Arc<LogManager>,
+    undo: &Undo,
+    replica: &Replica,
+    log: &mut Log,
+    restored: &(UndoManifest, Whole),
+    now: Millis,
+) -> Result<(), Error> {
+    // Followers adopt a log start only if a deletion explains it. So record a deletion up to the
+    // present start, which removes no record.
+    log.delete_records(log.log_start_offset())?;
+    // On the leader, this cuts the log at the kept records' end and ends its open transactions.
+    let committed_producers = super::undo::committed(&undo.table, replica);
+    logs.finish_restored(
+        (replica.log_dir(), log),
+        restored,
+        &committed_producers,
+        replica.leader_epoch(),
+        now,
+    )?;
+    Ok(())
+}
+
+/// Moves the records that the replica must not serve from a newly opened log to a folder beside it.
+fn cut_untrusted_records(
+    replica: &Replica,
+    log: &mut Log,
+    provenance: &Provenance,
+    now: Millis,
+) -> Result<(), Error> {
+    if provenance.is_abandoned {
+        cut_abandoned_epochs(replica, log, now)?;
+    }
+    if replica.is_alone() {
+        // A crash may have left a gap in the log. No other replica could fill it.
+        log.accept_gap();
+    } else if provenance.is_first_opening && !provenance.is_adopted {
+        cut_at_lost_tail(replica, log, now)?;
+    }
+    Ok(())
 }
 
 /// Ends a log where a crash has taken the last batches of a closed segment, and sets the later records aside, as after
@@ -215,7 +276,7 @@ fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(),
 /// Handles a log from a history of the metadata that an operator has given up. Records with leader
 /// epochs that the current metadata has not reached are set aside. The rest is compared with the
 /// leader's log. The only replica of a partition, and a mirror, keep all records.
-fn leave_history(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
+fn cut_abandoned_epochs(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
     log.distrust();
     if replica.is_alone() || replica.settings().is_mirrored {
         return log.trust();
@@ -242,16 +303,16 @@ fn take_stray(undo: &Undo, replica: &Replica) -> Result<bool, Error> {
     let name = &replica.name;
     let topic_id = replica.id.topic_id;
     let mut is_taken = false;
-    if replica.takes_stray.load(Ordering::Acquire)
+    if replica.may_adopt_old_log.load(Ordering::Acquire)
         && let Some(stray) = logs.find_stray(name, topic_id)
         && stray.log_dir == log_dir
     {
         if logs.belongs_to_other_topic(log_dir, name, topic_id) {
-            undo.make_way(replica)?;
+            undo.retire_namesake(replica)?;
         }
         is_taken = logs.take_back(&stray, name)?;
     }
-    replica.takes_stray.store(false, Ordering::Release);
+    replica.may_adopt_old_log.store(false, Ordering::Release);
     Ok(is_taken)
 }
 

@@ -159,28 +159,35 @@ impl Upkeep {
             .collect()
     }
 
-    /// Gives the log manager the current offsets of all open logs, and writes the checkpoint file
-    /// `name` in each log directory. No replica leaves the table meanwhile, because the manager
-    /// runs on this thread.
-    fn checkpoint(&self, name: &'static str) {
-        // High watermarks are checkpointed every few seconds, so skip logs whose high watermark has not moved.
+    /// Gives the log manager the current offsets of the open logs, for its next checkpoint files. No
+    /// replica leaves the table meanwhile, because the `PartitionManager` runs on this thread.
+    fn collect_offsets(&self, file_name: &str) {
+        // High watermarks are checkpointed every few seconds, so skip logs whose high watermark has
+        // not moved since the last time.
+        let only_changed = file_name == HIGH_WATERMARKS;
         let replicas = self
             .spec
             .table
-            .filtered(|replica| name != HIGH_WATERMARKS || replica.take_high_watermark_change());
+            .filtered(|replica| !only_changed || replica.take_high_watermark_change());
         for replica in replicas {
             let Some(view) = replica.open_view() else { continue };
             let log_dir = replica.log_dir();
             self.spec.logs.note(log_dir, &replica.name, || view.offsets());
-            // The replica may have moved just now, and been removed from this log directory.
+            // The replica may have moved to another disk just now. Leave no entry in the old one.
             if replica.log_dir() != log_dir {
                 self.spec.logs.forget(log_dir, &replica.name);
             }
         }
+    }
+
+    /// Writes the checkpoint file `file_name` in each log directory, and the cleaner's with it. The
+    /// checkpoint of the recovery points also empties the disk's journal.
+    fn checkpoint(&self, file_name: &'static str) {
+        self.collect_offsets(file_name);
 
         for log_dir in 0..self.spec.logs.dirs().len() {
             self.in_background(log_dir, move |logs| {
-                logs.write_checkpoint(log_dir, name);
+                logs.write_checkpoint(log_dir, file_name);
                 // If no log is compacted, nothing else removes deleted logs from the cleaner's checkpoint.
                 logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
                 // The disk's journal has copies of recent records. Sync their segments and empty
@@ -188,7 +195,7 @@ impl Upkeep {
                 // journal.
                 let journal = logs.dirs()[log_dir].journal();
                 if let Some(journal) = journal
-                    && name == RECOVERY_POINTS
+                    && file_name == RECOVERY_POINTS
                     && logs.is_working(log_dir)
                 {
                     journal.renew_or_warn();
@@ -386,17 +393,15 @@ impl Round {
         }
 
         // Retention goes by a time that other nodes confirm, since this node's clock may be wrong.
-        // `None` pauses it, which a full disk overrides.
+        // It does not run while deletions are paused, unless the disk is full.
         let deletions = self.spec.table.deletions();
-        let as_of = if needs_room || !deletions.is_paused() {
-            Some(deletions.confirmed_time(&self.spec.clock))
-        } else {
-            None
-        };
-        let upkeep =
-            replica.with_log(move |log| maintain_log(log, &tasks, needs_room, as_of, now)).await?;
+        let applies_retention = needs_room || !deletions.is_paused();
+        let retention_time = applies_retention.then(|| deletions.confirmed_time(&self.spec.clock));
+        let upkeep = replica
+            .with_log(move |log| maintain_log(log, &tasks, needs_room, retention_time, now))
+            .await?;
         match upkeep.retained {
-            Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
+            Ok(deleted) => self.spec.metrics.logs.deleted(deleted.segments, deleted.bytes),
             // The full log directory has already been reported.
             Err(error) if needs_room && error.is_disk_full() => {}
             Err(error) => {
@@ -413,15 +418,24 @@ impl Round {
             let _ = spawn_blocking(move || logs.remove_files(&upkeep.remove)).await;
         }
 
-        if let Some(task) = upkeep.keys.transpose() {
-            // The log of an encrypted topic has keys of its own, which need an update.
-            let done = spawn_blocking(move || task?.run());
-            if let Ok(Err(error)) = done.await {
+        // The log of an encrypted topic has keys of its own, which may need an update.
+        if let Some(key_update) = upkeep.keys.transpose() {
+            let updating = spawn_blocking(move || key_update?.run());
+            if let Ok(Err(error)) = updating.await {
                 tracing::warn!(partition = %replica.name, %error, "cannot update the log's data keys; will retry");
             }
         }
 
-        match upkeep.flush {
+        self.sync_log(replica, upkeep.flush).await
+    }
+
+    /// Runs the sync that a log has `prepared`, if one is due.
+    async fn sync_log(
+        &self,
+        replica: &Arc<Replica>,
+        prepared: Result<Option<FlushTask>, Error>,
+    ) -> Result<(), ErrorCode> {
+        match prepared {
             Ok(Some(task)) => {
                 let metrics = self.spec.metrics.clone();
                 let clock = self.spec.clock.clone();
@@ -429,7 +443,7 @@ impl Round {
             }
             Ok(None) => Ok(()),
             // An earlier sync has failed on a full disk, and the kernel may have dropped its data.
-            // So write the unsynced files again. The next round syncs them.
+            // So write the unsynced files again, on the blocking pool. The next round syncs them.
             Err(error) if error.is_shortage() => replica.exchange_log(rewrite_unsynced()).await,
             Err(error) => {
                 tracing::error!(partition = %replica.name, %error, "the log cannot be synced");

@@ -132,7 +132,7 @@ impl RemoteSegments {
     ///
     /// `wanted` is the first offset that the follower wants from the leader, with its leader epoch.
     /// The record before it has the epoch `epoch_before`. The wanted epoch ends at `epoch_end` in
-    /// the leader's log.
+    /// the leader's log, if the leader has told that.
     ///
     /// After an unclean election a remote segment may continue with records that the leader lacks.
     /// A follower that begins after it is truncated, and must begin again. So the order of
@@ -140,42 +140,34 @@ impl RemoteSegments {
     ///
     /// 1. A segment that ends right before the wanted offset, and so has no such records.
     /// 2. A segment in which the wanted epoch ends as it does in the leader's log.
-    /// 3. The segment that has most of the epoch at that offset.
+    /// 3. Any segment that has the record before the wanted one, or else the wanted one.
     pub(crate) fn for_follower(
         &self,
         wanted: EpochEntry,
         epoch_before: LeaderEpoch,
         epoch_end: Option<Offset>,
     ) -> Option<&RemoteSegment> {
-        let last = wanted.start_offset - 1;
-        let ends_right_before = |segment: &&RemoteSegment| {
-            segment.end_offset == last
+        let offset_before = wanted.start_offset - 1;
+        let ending_right_before = self.around(offset_before).find(|segment| {
+            segment.end_offset == offset_before
                 && segment.runs().last().is_some_and(|(epoch, _)| epoch == epoch_before)
-        };
-        // If the wanted offset begins a new epoch, the segment must show that epoch there too.
-        let may_agree = |segment: &&RemoteSegment| {
-            epoch_before == wanted.epoch || segment.epochs().any(|entry| entry == wanted)
-        };
-        let ends_epoch_like_leader = |segment: &&RemoteSegment| {
-            let run = segment.runs().find(|(epoch, _)| *epoch == wanted.epoch);
-            run.zip(epoch_end).is_some_and(|((_, offsets), end)| {
-                // A "run" is the offsets of one epoch. The last one may go on in the next segment.
-                let is_last_run = offsets.end > segment.end_offset;
-                offsets.contains(&wanted.start_offset)
-                    && (offsets.end == end || (is_last_run && offsets.end < end))
-            })
-        };
+        });
+        if ending_right_before.is_some() {
+            return ending_right_before;
+        }
 
-        // The third choice. It is also tried first among the candidates for the second.
-        let furthest = self
-            .find(last, epoch_before)
-            .filter(may_agree)
+        // If the wanted offset begins a new epoch, the segment must show that epoch there too.
+        let fallback = self
+            .find(offset_before, epoch_before)
+            .filter(|segment| {
+                epoch_before == wanted.epoch || segment.epochs().any(|entry| entry == wanted)
+            })
             .or_else(|| self.find(wanted.start_offset, wanted.epoch));
-        self.around(last)
-            .find(ends_right_before)
-            .or_else(|| furthest.filter(ends_epoch_like_leader))
-            .or_else(|| self.around(wanted.start_offset).find(ends_epoch_like_leader))
-            .or(furthest)
+        let Some(epoch_end) = epoch_end else { return fallback };
+
+        // Among the segments that agree with the leader, the fallback is preferred.
+        let mut candidates = fallback.into_iter().chain(self.around(wanted.start_offset));
+        candidates.find(|segment| ends_epoch_like_leader(segment, wanted, epoch_end)).or(fallback)
     }
 
     /// The finished remote segment with the record at `offset` of a log with these epochs. Of several, one without
@@ -288,4 +280,16 @@ impl RemoteSegments {
         }
         epochs
     }
+}
+
+/// Whether `segment` has the `wanted` offset in the wanted epoch, and may agree with a leader in whose
+/// log that epoch ends at `epoch_end`.
+fn ends_epoch_like_leader(segment: &RemoteSegment, wanted: EpochEntry, epoch_end: Offset) -> bool {
+    let Some((_, offsets)) = segment.runs().find(|(epoch, _)| *epoch == wanted.epoch) else {
+        return false;
+    };
+    // The segment's last epoch may go on in the next segment. Its `end_offset` is inclusive.
+    let is_last_epoch = offsets.end > segment.end_offset;
+    offsets.contains(&wanted.start_offset)
+        && (offsets.end == epoch_end || (is_last_epoch && offsets.end < epoch_end))
 }

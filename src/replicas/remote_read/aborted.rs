@@ -25,6 +25,11 @@ struct TransactionalRange {
 }
 
 impl TransactionalRange {
+    /// Whether a transaction of the batches may have its marker at `offset` or later.
+    const fn may_have_marker_from(self, offset: Offset) -> bool {
+        !self.are_ended || offset < self.to
+    }
+
     /// The offset range of the transactional batches, or `None` if no batch belongs to a
     /// transaction.
     fn find(batches: &[u8]) -> Option<Self> {
@@ -107,47 +112,41 @@ impl Remote {
     }
 
     /// Returns the aborted transactions among the `fetched` batches, which were read for the offset
-    /// `from`. It searches the indexes of the remote segments, and then those of the local ones. A
-    /// transaction is listed where its marker is, so the search goes on past the batches until all
-    /// their transactions have ended.
+    /// `fetch_offset`. It searches the indexes of the remote segments, and then those of the local
+    /// ones. A transaction is listed where its marker is, so the search goes on past the batches
+    /// until all their transactions have ended.
     async fn search_indexes(
         &self,
         fetched: TransactionalRange,
-        from: Offset,
+        fetch_offset: Offset,
     ) -> Result<Vec<AbortedTxn>, Error> {
         let mut aborted = Vec::new();
         // All markers below this offset are known. The first batch may begin before the log does.
-        let mut next = fetched.from.max(from);
-        // If all transactions of the batches end within them (`are_ended`), no later marker
-        // matters.
-        while !fetched.are_ended || next < fetched.to {
-            if next >= self.view.local_start_offset() {
-                let view = self.view.clone();
-                let local =
-                    run_blocking(move || view.aborted_transactions(next, fetched.to)).await?;
-                // Trust the local result only if no local segment was deleted during the search.
-                if next >= self.view.local_start_offset() {
-                    aborted.extend(local);
-                    break;
-                }
+        let mut searched_to = fetched.from.max(fetch_offset);
+        while fetched.may_have_marker_from(searched_to) {
+            if let Some(local) = self.search_local_indexes(searched_to, fetched.to).await? {
+                aborted.extend(local);
+                break;
             }
 
             // Skip the remote segments without aborted transactions. A piece is the part of a
             // remote segment that belongs to this log's history.
-            let (piece, from) = match self.next_with_aborted(next)? {
+            let (piece, piece_start) = match self.next_with_aborted(searched_to)? {
                 NextIndex::Remote { piece, from } => (piece, from),
                 NextIndex::Local { from } => {
-                    next = from;
+                    // No remote segment is left to search. The next turn goes to the local ones.
+                    searched_to = from;
                     continue;
                 }
             };
-            if fetched.are_ended && from >= fetched.to {
+            if !fetched.may_have_marker_from(piece_start) {
                 break;
             }
 
             let entries = self.aborted_in(&piece).await?;
-            for entry in
-                entries.iter().filter(|entry| (from..piece.until).contains(&entry.last_offset))
+            for entry in entries
+                .iter()
+                .filter(|entry| (piece_start..piece.until).contains(&entry.last_offset))
             {
                 if fetched.overlaps(entry) {
                     aborted.push(*entry);
@@ -157,9 +156,25 @@ impl Remote {
                     return Ok(aborted);
                 }
             }
-            next = piece.until;
+            searched_to = piece.until;
         }
         Ok(aborted)
+    }
+
+    /// Returns the aborted transactions between `from` and `to`, by the local segments. Returns
+    /// `None` if the local log starts after `from`, so that remote segments must be searched first.
+    async fn search_local_indexes(
+        &self,
+        from: Offset,
+        to: Offset,
+    ) -> Result<Option<Vec<AbortedTxn>>, Error> {
+        if from < self.view.local_start_offset() {
+            return Ok(None);
+        }
+        let view = self.view.clone();
+        let aborted = run_blocking(move || view.aborted_transactions(from, to)).await?;
+        // Check again: a local segment may have been deleted during the search.
+        Ok((from >= self.view.local_start_offset()).then_some(aborted))
     }
 
     /// Finds the first remote segment from `from` on that may have aborted transactions. Fails if a

@@ -83,8 +83,8 @@ impl Remote {
         reading.await.map_err(|error: Error| self.error_code(from, &error))
     }
 
-    /// Reads whole batches from the one that has the offset `from`, below `up_to`: at least one if
-    /// there is any, otherwise at most `max_bytes`. They all come from one remote segment, or from
+    /// Reads whole batches from the one that has the offset `from`, below `up_to`, and up to
+    /// `max_bytes`, which the first batch may exceed. They all come from one remote segment, or from
     /// the local log if the remote segments have no record from `from` on.
     pub(crate) async fn batches(
         &self,
@@ -101,25 +101,39 @@ impl Remote {
 
             // The remote segment ends in offsets without records: the topic was compacted at some time.
             from = piece.until.max(from + 1);
-            if from >= up_to || from < self.view.local_start_offset() {
-                continue;
-            }
-
-            // The search has reached the local log.
-            if !self.replica.is_diskless() {
-                let view = self.view.clone();
-                return run_blocking(move || {
-                    Ok(view.read(from, max_bytes, true, up_to)?.to_vec()?.into())
-                })
-                .await;
-            }
-            // The local log of a diskless topic only refers to shared objects, which may be deleted
-            // once a remote segment has their records. So read them only if none has the offset.
-            if self.piece(from).is_err() {
-                return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
+            let has_reached_local_log = from < up_to && from >= self.view.local_start_offset();
+            if has_reached_local_log
+                && let Some(bytes) = self.local_batches((from, up_to), max_bytes).await?
+            {
+                return Ok(bytes);
             }
         }
         Ok(Bytes::new())
+    }
+
+    /// Reads like [`Self::batches`], but from the local log. Returns `None` if the records should be
+    /// read from a remote segment instead.
+    async fn local_batches(
+        &self,
+        (from, up_to): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<Option<Bytes>, Error> {
+        if !self.replica.is_diskless() {
+            let view = self.view.clone();
+            let at_least_one_batch = true;
+            let reading = run_blocking(move || {
+                Ok(view.read(from, max_bytes, at_least_one_batch, up_to)?.to_vec()?.into())
+            });
+            return reading.await.map(Some);
+        }
+
+        // The local log of a diskless topic only refers to shared objects, which may be deleted once
+        // a remote segment has their records. So read them only if no remote segment has the offset.
+        let is_in_remote_segment = self.piece(from).is_ok();
+        if is_in_remote_segment {
+            return Ok(None);
+        }
+        self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await.map(Some)
     }
 
     /// Like `batches`, within one remote segment. Empty if it has no such batches.
@@ -139,9 +153,9 @@ impl Remote {
         }
     }
 
-    /// Reads the batches of one remote segment from the one that has the offset `from`, below
-    /// `up_to`: at least one, otherwise at most `max_bytes`. Locates them, downloads them and
-    /// verifies their checksums. Makes one attempt; the caller retries after damage.
+    /// Reads batches like [`Self::batches`], from the one remote segment that `piece` is a part of.
+    /// Locates them, downloads them and verifies their checksums. Makes one attempt; the caller
+    /// retries after damage.
     async fn try_batches(
         &self,
         piece: &Piece,
@@ -154,52 +168,50 @@ impl Remote {
         let Span { position, lowest, wanted_position, wanted_size } =
             self.locate(piece, from).await?;
         // The bytes before the wanted batch, which are only checked.
-        let skipped = usize::try_from(wanted_position - position).unwrap_or(usize::MAX);
+        let leading_bytes = usize::try_from(wanted_position - position).unwrap_or(usize::MAX);
         let bytes_to_segment_end =
             usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX);
         // Read one header more than needed. No checksum covers a batch's base offset, so the next
         // header may have to confirm it.
-        let len = skipped
+        let download_bytes = leading_bytes
             .saturating_add(max_bytes.max(wanted_size) + BatchHeader::SIZE)
             .min(bytes_to_segment_end);
 
-        let parts =
-            self.tier.storage.read_parts(&piece.key, position, len).await.map_err(store_error)?;
-        if parts.iter().map(Bytes::len).sum::<usize>() != len {
+        let parts = self
+            .tier
+            .storage
+            .read_parts(&piece.key, position, download_bytes)
+            .await
+            .map_err(store_error)?;
+        if parts.iter().map(Bytes::len).sum::<usize>() != download_bytes {
             return Err(piece.damaged("it is cut short"));
         }
-        let end = position + len as u64;
+        let end_position = position + download_bytes as u64;
         // Near the end of this segment, begin to download the next one.
-        if end + PREFETCH_NEXT_BYTES >= piece.size {
+        if end_position + PREFETCH_NEXT_BYTES >= piece.size {
             self.prefetch(piece.until);
         }
 
         // Checking many bytes takes long, and then runs on the blocking pool.
-        let is_small = len <= CHECKED_HERE_MAX;
+        let is_small = download_bytes <= CHECKED_HERE_MAX;
         let piece = piece.clone();
         let check = move || {
             let bytes = match parts.as_slice() {
                 [only] => only.clone(),
                 all => Bytes::from(all.concat()),
             };
-            let is_segment_end = end >= piece.size;
+            let is_segment_end = end_position >= piece.size;
             let checked = check_batches(&bytes, lowest..piece.offsets.end, is_segment_end);
-            if checked.len < skipped + wanted_size {
+            if checked.len < leading_bytes + wanted_size {
                 return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
             }
 
             // Damage after the first batch is left to the next read.
-            let intact = bytes.slice(skipped..checked.len);
+            let intact = bytes.slice(leading_bytes..checked.len);
             let at_least_one_batch = true;
-            let len = fitting_len(&intact, up_to, max_bytes, at_least_one_batch);
-            // A slice saves a copy, but keeps all of `bytes` in memory. It must use 7/8 of them.
-            let uses_most_bytes = len >= bytes.len() / 8 * 7;
-            if parts.len() > 1 && uses_most_bytes {
-                // Joining the downloaded chunks has already copied the bytes, so a slice pins no cache chunk.
-                return Ok(intact.slice(..len));
-            }
-            // A slice would keep a whole chunk of the cache in memory, which no limit counts.
-            Ok(Bytes::copy_from_slice(&intact[..len]))
+            let result_bytes = fitting_len(&intact, up_to, max_bytes, at_least_one_batch);
+            let is_joined = parts.len() > 1;
+            Ok(take_prefix(&intact, result_bytes, is_joined.then_some(bytes.len())))
         };
         if is_small { check() } else { run_blocking(check).await }
     }
@@ -337,6 +349,16 @@ impl Records {
             self.bytes.slice(..fitting_len(&self.bytes, Offset::MAX, max_bytes, min_one))
         }
     }
+}
+
+/// Returns the first `len` of `bytes`, as a slice if that wastes little memory, or else as a copy.
+///
+/// A slice keeps its whole buffer in memory. `own_buffer_len` is the size of that buffer if it was
+/// allocated for this read. Otherwise the buffer is a chunk of the cache, which no limit would count
+/// any more once the cache has dropped it.
+fn take_prefix(bytes: &Bytes, len: usize, own_buffer_len: Option<usize>) -> Bytes {
+    let fills_most_of_buffer = own_buffer_len.is_some_and(|buffer_len| len >= buffer_len / 8 * 7);
+    if fills_most_of_buffer { bytes.slice(..len) } else { Bytes::copy_from_slice(&bytes[..len]) }
 }
 
 #[cfg(test)]

@@ -20,60 +20,64 @@ use vltava_protocol::wire::records::split;
 const STEP_BYTES: usize = 1 << 20;
 
 /// The first record of a partition that is not older than `timestamp`, whether the partition has remote segments or
-/// not. It may be above the high watermark. `failed` gives the code for an error in a local segment.
+/// not. It may be above the high watermark. `local_error_code` gives the code for an error in a local segment.
 pub async fn first_since(
     table: &PartitionTable,
     (replica, view): (&Arc<Replica>, &Arc<PartitionView>),
     timestamp: Millis,
-    failed: impl Fn(&SearchError) -> ErrorCode,
+    local_error_code: impl Fn(&SearchError) -> ErrorCode,
 ) -> Result<Option<TimedOffset>, ErrorCode> {
     // All records below this offset are older than `timestamp`.
-    let mut next = 0;
+    let mut searched_to = 0;
     loop {
-        // Search the remote segments one by one, until `next` has reached the local log.
-        next = view.log_start_offset().max(next);
-        if next < view.local_start_offset() && replica.is_tiered() {
+        // Search the remote segments one by one, until the search has reached the local log.
+        searched_to = view.log_start_offset().max(searched_to);
+        if searched_to < view.local_start_offset() && replica.is_tiered() {
             let remote = Remote::new(table, replica, view)?;
-            match remote.search(timestamp, &mut next).await {
+            match remote.search_and_advance(timestamp, &mut searched_to).await {
                 Ok(None) => {}
                 Ok(found) => return Ok(found),
                 // The remote segment was deleted during the search.
-                Err(_) if next < view.log_start_offset() => {}
-                Err(error) => return Err(remote.error_code(next, &error)),
+                Err(_) if searched_to < view.log_start_offset() => {}
+                Err(error) => return Err(remote.error_code(searched_to, &error)),
             }
             continue;
         }
 
         let local = view.clone();
         let found = replica.device().run(move || local.offset_for_timestamp(timestamp)).await?;
-        // Trust the local result only if no local segment was deleted during the search.
-        if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
-            return match found.map_err(|error| failed(&error))? {
-                // The log of a diskless topic has only the batch's header. Its records are in a
-                // store.
-                Some(batch) if replica.is_diskless() => {
-                    let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
-                    diskless.find_record(view, batch, timestamp).await
-                }
-                found => Ok(found),
-            };
+        // A local segment may have been deleted during the search. Its records are then only in a
+        // remote segment, which has not been searched yet.
+        let has_missed_records = replica.is_tiered()
+            && searched_to.max(view.log_start_offset()) < view.local_start_offset();
+        if has_missed_records {
+            continue;
         }
+
+        return match found.map_err(|error| local_error_code(&error))? {
+            // The log of a diskless topic has only the batch's header. Its records are in a store.
+            Some(batch) if replica.is_diskless() => {
+                let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+                diskless.find_record(view, batch, timestamp).await
+            }
+            found => Ok(found),
+        };
     }
 }
 
 impl Remote {
-    /// Searches the first remote segment from `next` on whose newest record is not older than
-    /// `timestamp`. Returns `None` if that has no match, or if there is no such segment. `next` is
-    /// then past the records that were ruled out, and the caller goes on from there.
-    async fn search(
+    /// Searches the first remote segment from `searched_to` on whose newest record is not older than
+    /// `timestamp`. Returns `None` if that has no match, or if there is no such segment. Advances
+    /// `searched_to` past the records that were ruled out, and the caller goes on from there.
+    async fn search_and_advance(
         &self,
         timestamp: Millis,
-        next: &mut Offset,
+        searched_to: &mut Offset,
     ) -> Result<Option<TimedOffset>, Error> {
         let local_start = self.view.local_start_offset();
         // The highest remote offset is unknown until the remote log metadata is loaded. The log may
         // lack old leader epochs until then, and a search would skip their segments.
-        if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
+        if self.view.highest_remote_offset().is_none() && self.piece(*searched_to).is_err() {
             return Err(not_ready());
         }
 
@@ -82,25 +86,42 @@ impl Remote {
         // `chain` yields the remote segments that match the log's leader epochs, in offset order. A
         // piece is the part of such a segment that belongs to this log's history.
         let found = segments
-            .chain(*next, &epochs)
+            .chain(*searched_to, &epochs)
             .take_while(|(_, offsets)| offsets.start < local_start)
             .find(|(segment, _)| segment.max_timestamp >= timestamp)
             .map(|(segment, offsets)| (Piece::new(&segments, segment, offsets.end), offsets.start));
-        let Some((piece, first)) = found else {
-            *next = local_start.max(*next);
+        let Some((piece, piece_start)) = found else {
+            *searched_to = local_start.max(*searched_to);
             return Ok(None);
         };
 
-        *next = first.max(*next);
+        *searched_to = piece_start.max(*searched_to);
+        if let Some(record) = self.search_piece(&piece, timestamp, *searched_to).await? {
+            return Ok(Some(record));
+        }
+        // Always advance, so that the caller's loop ends.
+        *searched_to = piece.until.max(*searched_to + 1);
+        Ok(None)
+    }
+
+    /// Returns the first record of `piece`, from the offset `start` on, that is not older than
+    /// `timestamp`.
+    async fn search_piece(
+        &self,
+        piece: &Piece,
+        timestamp: Millis,
+        start: Offset,
+    ) -> Result<Option<TimedOffset>, Error> {
         // The time index only tells where to begin. An entry beyond the segment is ignored.
-        let index = self.index(&piece, IndexKind::Time).await?;
+        let index = self.index(piece, IndexKind::Time).await?;
         let relative_offset =
             run_blocking(move || Ok(offset_before_time(&index, timestamp))).await?;
         let indexed = piece.offsets.start + Offset::from(relative_offset);
-        let mut from = if indexed < piece.offsets.end { indexed.max(*next) } else { *next };
+        let mut from = if piece.offsets.end > indexed { indexed.max(start) } else { start };
 
+        // From `until` on, the segment may have other records than this log.
         while from < piece.until {
-            let batches = self.batches_in(&piece, (from, piece.until), STEP_BYTES).await?;
+            let batches = self.batches_in(piece, (from, piece.until), STEP_BYTES).await?;
             let Some(last) = split(&batches).flatten().last() else { break };
             let next_offset = last.header().next_offset();
             let record = run_blocking(move || first_since_in(&batches, timestamp, from)).await?;
@@ -109,8 +130,6 @@ impl Remote {
             }
             from = next_offset;
         }
-        // Always advance, so that the caller's loop ends.
-        *next = piece.until.max(*next + 1);
         Ok(None)
     }
 

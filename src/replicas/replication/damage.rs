@@ -52,7 +52,7 @@ pub(super) async fn find_damage(
 ///
 /// `damaged` has the base offsets of the damaged segments, if a scan has run. `errors` counts the
 /// partition's failed attempts so far.
-pub(super) fn take_damage(
+pub(super) fn begin_remedy(
     replica: &Replica,
     log: &mut Log,
     damaged: Option<&[Offset]>,
@@ -63,23 +63,23 @@ pub(super) fn take_damage(
     // must not fetch then, or the leader would take it back at once.
     let mut method = replica.take_damage().map_err(Failure::Refused)?;
     if let Some(RepairMethod::Repair(offset)) = method {
-        // Without a scan, fail this attempt: the replica left the in-sync set only a moment ago.
-        // The next attempt scans first, and runs where it may wait for the disk.
+        // The caller scans only if a repair was due when it began. If the repair has become due
+        // since, fail this attempt. The next one scans first, where it may wait for the disk.
         let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
-        // `Ok(true)` means that the repair is under way, or has nothing left to do.
-        let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);
-        if matches!(repaired, Ok(true)) {
-            if log.repair_offset().is_none() {
-                let is_whole = true;
-                replica.repaired(is_whole);
+        let is_repairable = log.repair(damaged.iter().copied().chain([offset]), errors, now);
+        if matches!(is_repairable, Ok(true)) {
+            let has_nothing_left = log.repair_offset().is_none();
+            if has_nothing_left {
+                let has_succeeded = true;
+                replica.end_repair(has_succeeded);
             }
             return Ok(());
         }
 
-        let error = repaired.err().map(|error| error.to_string());
+        let error = is_repairable.err().map(|error| error.to_string());
         tracing::warn!(partition = %replica.name, error, "damaged records cannot be repaired");
-        let is_whole = false;
-        replica.repaired(is_whole);
+        let has_succeeded = false;
+        replica.end_repair(has_succeeded);
         // After a failed repair the replica may choose to fetch the records again.
         method = replica.take_damage().map_err(Failure::Refused)?;
     }

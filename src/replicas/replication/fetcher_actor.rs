@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::damage::{find_damage, take_damage, truncate_damaged};
+use super::damage::{begin_remedy, find_damage, truncate_damaged};
 use super::link::Link;
 use super::machine::Machine;
 use super::messages::{EARLIEST, Follower, LATEST, read_range};
@@ -191,13 +191,7 @@ impl Fetching {
                 self.link.turn_to(&target, &mut self.machine);
                 self.machine.assign(&target.partitions, self.now());
             }
-            // Check for log failures before each fetch, because a fetch tells the leader where the logs end.
-            let failures = log_failures(&self.spec);
-            if failures != self.log_failures {
-                self.log_failures = failures;
-                // Have every log report its position again.
-                self.machine.locate_all(self.now());
-            }
+            self.check_log_failures();
 
             // Start the work on the logs, the questions to the leader, and the next fetch.
             for job in self.machine.take_jobs() {
@@ -212,14 +206,14 @@ impl Fetching {
             }
             self.ask_leader();
             let now = self.now();
-            // Do not wait for jobs on a stuck disk. `recount` is when to check for those again.
-            let recount = self.discount_stuck(now);
-            // Connect or fetch, if that is due. Then update the metrics.
-            self.link.proceed(&mut self.machine, now);
+            // Do not wait for jobs on a stuck disk.
+            let next_disk_check = self.discount_stuck(now);
+            self.link.begin_next_operation(&mut self.machine, now);
             self.report(now);
 
             // Set the timer for the earliest deadline, unless it fires earlier anyway.
-            let deadlines = [self.machine.deadline(), self.link.deadline(&self.machine), recount];
+            let deadlines =
+                [self.machine.deadline(), self.link.deadline(&self.machine), next_disk_check];
             if let Some(deadline) = deadlines.into_iter().flatten().min()
                 && timer_at.is_none_or(|set_for| deadline < set_for)
             {
@@ -249,7 +243,7 @@ impl Fetching {
                 // The link has connected, got a response, or ended its backoff.
                 step = self.link.step() => {
                     let now = self.now();
-                    let has_leader_answered = self.link.stepped(step, &mut self.machine, now);
+                    let has_leader_answered = self.link.finish_operation(step, &mut self.machine, now);
                     if has_leader_answered {
                         self.counts.answered(self.machine.streams());
                     }
@@ -259,6 +253,16 @@ impl Fetching {
                     self.machine.wake(self.now());
                 }
             }
+        }
+    }
+
+    /// Has every log report its position again if a log has failed since the last check. Called
+    /// before each fetch, because a fetch tells the leader where the logs end.
+    fn check_log_failures(&mut self) {
+        let failures = log_failures(&self.spec);
+        if failures != self.log_failures {
+            self.log_failures = failures;
+            self.machine.locate_all(self.now());
         }
     }
 
@@ -381,27 +385,39 @@ async fn run_job(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) ->
 
     // On a stalled disk, drop the fetched records instead of holding them in memory. They are fetched again later.
     let task = if replica.device().is_stalled() { Task::Locate } else { task };
-    // The bytes for the quota, or `None` if the quota does not apply to this task.
-    let bytes = match &task {
+    let charged_bytes = bytes_for_quota(&task);
+    let result = change_log(&spec, &replica, task, epoch, errors).await;
+
+    let mut pause = 0;
+    if let Some(bytes) = charged_bytes
+        && let Ok(position) = &result
+    {
+        counts.appended(bytes);
+        if is_subject_to_throttle(bytes, position) {
+            pause = pause_after(&spec, &replica, bytes);
+        }
+    }
+    Done::Job { id, epoch, result, pause }
+}
+
+/// Returns the bytes that `task` charges to the replication quota, or `None` if it does not consult
+/// the quota at all.
+fn bytes_for_quota(task: &Task) -> Option<usize> {
+    match task {
         Task::Append { records, .. } if !records.is_empty() => Some(records.len()),
         // `Locate` may follow a throttle pause, and the quota may still be exceeded.
         Task::Locate => Some(0),
         _ => None,
-    };
-    let result = change_log(&spec, &replica, task, epoch, errors).await;
+    }
+}
 
-    let pause = match (bytes, &result) {
-        (Some(bytes), Ok(position)) => {
-            counts.appended(bytes);
-            // Only a replica that is catching up is throttled. A follower takes the leader's high
-            // watermark only as far as its own log reaches. So one that lags has it at its log end,
-            // whereas one in sync has just appended records that are not committed yet.
-            let is_behind = bytes == 0 || position.high_watermark >= position.end;
-            if is_behind { pause_after(&spec, &replica, bytes) } else { 0 }
-        }
-        _ => 0,
-    };
-    Done::Job { id, epoch, result, pause }
+/// Whether a replica may be throttled after appending `bytes` of records up to `position`.
+///
+/// After an append, that holds only for a replica that is catching up. It fetches old records,
+/// which are committed already, whereas a replica in sync fetches uncommitted ones.
+const fn is_subject_to_throttle(bytes: usize, position: &Position) -> bool {
+    let has_only_committed_records = position.high_watermark >= position.end;
+    bytes == 0 || has_only_committed_records
 }
 
 /// A number that grows whenever a log may have become unusable: it has failed, or the master keys have changed.
@@ -443,6 +459,9 @@ fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
 
 /// Runs a task on the log in the partition's actor, syncs the log if that is due, and returns its
 /// new position. `errors` counts the partition's errors so far.
+///
+/// `Task::Locate` asks the log for its position. It is the first task, and follows each error, so it
+/// is also where the repair of damage begins.
 async fn change_log(
     spec: &FetcherSpec,
     replica: &Arc<Replica>,
@@ -451,8 +470,8 @@ async fn change_log(
     errors: u32,
 ) -> Result<Position, Failure> {
     // Before a repair, scan the log for further damage, outside the partition's actor.
-    let repairs = matches!(task, Task::Locate) && replica.is_under_repair();
-    let damaged = if repairs {
+    let begins_repair = matches!(task, Task::Locate) && replica.is_under_repair();
+    let damaged = if begins_repair {
         Some(Box::pin(find_damage(&spec.clock, replica, leader_epoch)).await)
     } else {
         None
@@ -466,9 +485,9 @@ async fn change_log(
     };
     let replica_in_actor = replica.clone();
     let logs = spec.logs.clone();
-    let is_blocking = repairs || waits_for_disk(&task, &replica.settings().log);
+    let is_blocking = begins_repair || waits_for_disk(&task, &replica.settings().log);
     // For an append: its size, and how many of the newest bytes should stay in the page cache.
-    let evicts = match &task {
+    let eviction = match &task {
         Task::Append { records, .. } => {
             evicting::kept_bytes(&spec.config.load()).map(|kept| (records.len(), kept))
         }
@@ -478,20 +497,9 @@ async fn change_log(
     // This part runs in the partition's actor. It returns the new position, whether the log start
     // has moved, and the sync that is due, if any.
     let change = move |log: &mut Log| {
-        // Checked here, because the leadership may have changed while the message waited.
-        if !replica_in_actor.follows(leader_epoch) {
-            return Err(Failure::Outdated(replica_in_actor.leader_epoch()));
-        }
-        // The log may still be open after its directory has failed.
-        if replica_in_actor.is_offline() {
-            return Err(Failure::Refused(ErrorCode::KafkaStorageError));
-        }
+        check_before_task(&replica_in_actor, log, &task, leader_epoch)?;
         if matches!(task, Task::Locate) {
-            // Start the repair of any damage that readers have reported.
-            take_damage(&replica_in_actor, log, damaged.as_deref(), errors, now)?;
-        } else if log.repair_offset().is_some() && !replica_in_actor.is_under_repair() {
-            // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
-            return Err(Failure::Refused(ErrorCode::KafkaStorageError));
+            begin_remedy(&replica_in_actor, log, damaged.as_deref(), errors, now)?;
         }
 
         let start = log.log_start_offset();
@@ -501,7 +509,7 @@ async fn change_log(
             logs.note(replica_in_actor.log_dir(), &replica_in_actor.name, || log.offsets());
         }
         if done.is_ok()
-            && let Some((appended, kept)) = evicts
+            && let Some((appended, kept)) = eviction
         {
             evicting::after_append(&replica_in_actor, log, appended, kept);
         }
@@ -527,6 +535,30 @@ async fn change_log(
     Ok(position)
 }
 
+/// Fails if `task` must not run on the log. Checked in the partition's actor, because the replica
+/// may have changed while the message waited.
+fn check_before_task(
+    replica: &Replica,
+    log: &Log,
+    task: &Task,
+    leader_epoch: LeaderEpoch,
+) -> Result<(), Failure> {
+    if !replica.follows(leader_epoch) {
+        return Err(Failure::Outdated(replica.leader_epoch()));
+    }
+    // The log may still be open after its directory has failed.
+    if replica.is_offline() {
+        return Err(Failure::Refused(ErrorCode::KafkaStorageError));
+    }
+    // A repair must end when too few others are in sync, since writers then wait for this replica.
+    // If the log is still repairing, fail: the `Locate` that follows the error ends the repair.
+    if !matches!(task, Task::Locate) && log.repair_offset().is_some() && !replica.is_under_repair()
+    {
+        return Err(Failure::Refused(ErrorCode::KafkaStorageError));
+    }
+    Ok(())
+}
+
 /// Logs the error of a task: as a warning if it is the first of a series.
 fn report_failure(replica: &Replica, error: &Error, errors: u32) -> Failure {
     let partition = &replica.name;
@@ -548,27 +580,30 @@ fn carry_out(
     leader_epoch: LeaderEpoch,
     now: Millis,
 ) -> Result<Position, Error> {
-    let truncations = log.truncations();
-    let repairs = log.repair_offset().is_some();
-    let truncates = task.truncates() && !repairs;
-    let committed = log.view().high_watermark();
-    // `Locate` is the first task, and follows each error. The update of the checkpoints after an
-    // earlier truncation may have been what failed, so it is repeated then.
-    let is_first = matches!(task, Task::Locate);
-    let start = log.log_start_offset();
+    let truncations_before = log.truncations();
+    let was_repairing = log.repair_offset().is_some();
+    let is_truncation = task.truncates() && !was_repairing;
+    let high_watermark_before = log.view().high_watermark();
+    // `Locate` follows each error. What failed may have been the update of the checkpoints after an
+    // earlier truncation, so that is repeated.
+    let repeats_checkpoint_update = matches!(task, Task::Locate);
+    let start_before = log.log_start_offset();
 
     let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
         // A damaged batch prevents the truncation. Truncate further back, or, if this replica may
         // still be elected, have it leave the in-sync set first.
-        Err(error @ Error::Corrupt(_)) if truncates => truncate_damaged(replica, log, error, now),
+        Err(error @ Error::Corrupt(_)) if is_truncation => {
+            truncate_damaged(replica, log, error, now)
+        }
         done => done,
     };
 
-    // The task has ended a repair, with or without success.
-    if repairs && log.repair_offset().is_none() {
-        replica.repaired(done.is_ok());
+    let has_ended_repair = was_repairing && log.repair_offset().is_none();
+    if has_ended_repair {
+        replica.end_repair(done.is_ok());
     }
-    if log.truncations() != truncations || log.log_start_offset() != start {
+    let has_truncated = log.truncations() != truncations_before;
+    if has_truncated || log.log_start_offset() != start_before {
         // The removed records may have gone into a new folder beside the log.
         logs.note_folders(replica.log_dir(), &replica.name);
     }
@@ -577,16 +612,18 @@ fn carry_out(
     }
 
     // Update the directory's checkpoints after a truncation, even if the task has failed later.
-    let noted = if !is_first && log.truncations() == truncations {
-        Ok(())
-    } else if log.view().high_watermark() < committed {
-        // Committed records were cut, so the high watermark has gone back.
-        logs.cut(replica.log_dir(), &replica.name, log.offsets())
+    let updated = if has_truncated || repeats_checkpoint_update {
+        let has_cut_committed_records = log.view().high_watermark() < high_watermark_before;
+        if has_cut_committed_records {
+            logs.cut(replica.log_dir(), &replica.name, log.offsets())
+        } else {
+            logs.truncated(replica.log_dir(), &replica.name, log.offsets())
+        }
     } else {
-        logs.truncated(replica.log_dir(), &replica.name, log.offsets())
+        Ok(())
     };
     let position = done?;
-    noted?;
+    updated?;
     Ok(position)
 }
 

@@ -92,8 +92,9 @@ pub(crate) fn carry_out(
     now: Millis,
 ) -> Result<Position, Error> {
     // A replica that has lost its oldest records asks the leader for them. It may have to empty its
-    // log for that, so it asks only if it cannot be elected (`is_complete` is false).
-    let lacks_oldest_records = !history.is_complete && log.view().missing_start().is_some();
+    // log for that, so it asks only if it cannot be elected.
+    let may_be_elected = history.is_complete;
+    let lacks_oldest_records = !may_be_elected && log.view().missing_start().is_some();
     log.ask_for_start(leader_epoch, lacks_oldest_records);
     let before = position(log);
     // The leader's log start offset, as the task reports it.
@@ -114,6 +115,19 @@ pub(crate) fn carry_out(
         return Ok(position(log));
     }
 
+    replicate(log, task, &before, start, leader_epoch)
+}
+
+/// Does `task` on a log that simply follows its leader, and returns the log's new position.
+/// `before` is its position so far, and `start` is where the task says that the leader's log starts.
+fn replicate(
+    log: &mut Log,
+    task: Task,
+    before: &Position,
+    start: LeaderStart,
+    leader_epoch: LeaderEpoch,
+) -> Result<Position, Error> {
+    let LeaderStart { history, now, .. } = start;
     match task {
         // A deliberate bug, which the simulator must find.
         Task::Locate if faults::is_planted("truncated-to-high-watermark") => {
@@ -125,10 +139,10 @@ pub(crate) fn carry_out(
         Task::Append { leader, .. } if before.is_apart(&leader) => {
             start.begin_anew(log, Cut::Passed)?;
         }
-        Task::Append { after, records, leader } => {
+        Task::Append { after: requested_at, records, leader } => {
             // The records fit only if the log is still where it was when they were requested.
-            if (before.end, before.epoch) == (after.end, after.epoch) {
-                return follow(log, &before, &records, leader, leader_epoch, start);
+            if (before.end, before.epoch) == (requested_at.end, requested_at.epoch) {
+                return check_and_append(log, before, &records, leader, leader_epoch, start);
             }
             // The log has moved on: the fetcher that had the partition before may have appended.
             // Drop the records, and take over only the leader's high watermark and log start.
@@ -151,10 +165,11 @@ pub(crate) fn carry_out(
     Ok(position(log))
 }
 
-/// Appends the leader's `records` at the position `before`, and adopts the leader's offsets. If the
-/// answer shows that records of this log may differ from the leader's, they are cut instead, and
-/// fetched again.
-fn follow(
+/// Appends the leader's `records` at the position `before`, and adopts the leader's offsets.
+///
+/// The leader has found no divergence by leader epochs. But there are cases that epochs cannot show,
+/// which are checked first. The suspect records are then cut, and fetched again.
+fn check_and_append(
     log: &mut Log,
     before: &Position,
     records: &Bytes,
@@ -183,7 +198,8 @@ fn follow(
     // This log has uncommitted records and ends where the leader's begins, so the leader has
     // deleted the epochs that would show a difference. Empty the log, unless this replica may be
     // elected.
-    if !history.is_complete && cannot_be_compared(log, leader, leader_epoch) {
+    let may_be_elected = history.is_complete;
+    if !may_be_elected && cannot_be_compared(log, leader, leader_epoch) {
         start.restart(log)?;
     }
     // Compaction on the leader can hide that this log's uncommitted records differ from its own.
@@ -194,31 +210,42 @@ fn follow(
     if !records.is_empty() {
         // The leader's records may skip offsets, where compaction may have removed a tombstone for
         // a key that this log still has. The key would then stay for ever, so fetch the log again.
-        let gap = gap_in(log, records, leader, leader_epoch, history, now);
-        if let Some(gap) = gap
+        let skipped = gap_in(log, records, leader, leader_epoch, history, now);
+        if let Some(skipped) = skipped
             && log.size() > 0
-            && let Some(from) = gap.fetch_again_from()
+            && let Some(from) = skipped.fetch_again_from()
         {
-            return fetch_again(log, from, history, now);
+            return cut_for_missed_tombstones(log, from, history, now);
         }
-
-        // The leader has removed some tombstones already, so this log will lack them too. Store
-        // from which offset on it has all of them.
-        let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
-        log.before_copying(
-            complete_from,
-            leader.removals.map_or(0, |removals| removals.compacted_to),
-        )?;
-        let end = log.log_end_offset();
-        // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
-        append(log, records, leader_epoch, now).inspect_err(|_| drop(start.adopt(log)))?;
-        if log.log_end_offset() == end {
-            return Err(without_effect("no record was appended"));
-        }
+        append_fetched(log, records, skipped, leader, leader_epoch, start)?;
     }
 
     adopt(log, leader, start)?;
     Ok(position(log))
+}
+
+/// Appends the leader's `records`, which skip the offsets in `gap`. Fails if none is appended.
+fn append_fetched(
+    log: &mut Log,
+    records: &Bytes,
+    gap: Option<Gap>,
+    leader: LeaderOffsets,
+    leader_epoch: LeaderEpoch,
+    start: LeaderStart,
+) -> Result<(), Error> {
+    // The leader has removed some tombstones already, so this log will lack them too. Store from
+    // which offset on it has all of them, and how far the leader's log is compacted.
+    let complete_from = gap.map_or(0, |gap| gap.inherited(log.view().complete_from()));
+    let leader_compacted_to = leader.removals.map_or(0, |removals| removals.compacted_to);
+    log.before_copying(complete_from, leader_compacted_to)?;
+
+    let end = log.log_end_offset();
+    // If the append fails, still adopt the leader's log start: on a full disk only deletion frees space.
+    append(log, records, leader_epoch, start.now).inspect_err(|_| drop(start.adopt(log)))?;
+    if log.log_end_offset() == end {
+        return Err(without_effect("no record was appended"));
+    }
+    Ok(())
 }
 
 /// Compares the `last` batch of a log from an abandoned history with the leader's `records` at that
@@ -297,16 +324,13 @@ fn cannot_be_compared(log: &Log, leader: LeaderOffsets, leader_epoch: LeaderEpoc
     end == leader.start && log.view().high_watermark() < end && last_epoch(log, end) != leader_epoch
 }
 
-/// Whether the uncommitted records at the end of this log may differ from the leader's, though the
-/// leader has found no difference by their epochs. `records` are the leader's next ones.
+/// Whether the uncommitted records at the end of this log must be cut, because they may differ from
+/// the leader's although their epochs show no difference. `records` are the leader's next ones.
 ///
 /// A leader that has replicated or recovered a compacted log takes the start of each epoch from the
-/// first batch that compaction has left. That start is too late, so the previous epoch seems to
-/// include offsets that it never had, and a follower's divergent records there go unnoticed.
-///
-/// Compaction removes only committed records. So this concerns only a follower that lacks committed
-/// records, and cannot be elected. A topic whose compaction was switched off is recognized by the
-/// offsets that the leader's records skip.
+/// first batch that compaction has left. Say that epoch 5 began at offset 10, and its first remaining
+/// batch is at 20. Epoch 4 then seems to reach up to 20, so a follower's divergent records of epoch
+/// 4 at the offsets 10 to 15 go unnoticed.
 fn has_unproven_tail(
     log: &Log,
     records: &Bytes,
@@ -315,27 +339,44 @@ fn has_unproven_tail(
     history: History,
 ) -> bool {
     let end = log.log_end_offset();
-    if log.view().high_watermark() >= end {
+    let has_uncommitted_records = log.view().high_watermark() < end;
+    if !has_uncommitted_records {
         return false;
     }
 
-    let first = split(records).next().and_then(Result::ok);
-    let skips_offsets = first.as_ref().is_some_and(|batch| batch.header().base_offset > end);
-    if !log.settings().compact && !skips_offsets {
+    // A topic whose compaction was switched off is recognized by the offsets that its records skip.
+    let next_batch = split(records).next().and_then(Result::ok);
+    let skips_offsets = next_batch.as_ref().is_some_and(|batch| batch.header().base_offset > end);
+    let may_be_compacted = log.settings().compact || skips_offsets;
+    if !may_be_compacted {
         return false;
     }
 
-    let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
-    // A follower lacks committed records if it ends below the leader's high watermark. But a leader
-    // that has just started has an outdated high watermark. So it is also safe to cut a follower
-    // that is out of sync and must stay so, because it has not reached the leader's epoch. That
-    // counts only for the first answer in the epoch: later ones would cut the same records for
-    // ever.
-    let is_before_leader = next_epoch < leader_epoch && !history.is_mirrored;
-    let stays_out =
-        !history.is_complete && is_before_leader && log.followed_epoch() != leader_epoch;
+    // Compaction removes only committed records. So only a follower that lacks committed records is
+    // concerned. It cannot be elected, which makes the cut safe.
+    let next_epoch = next_batch.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
+    let may_lack_committed_records = end < leader.high_watermark
+        || is_found_behind_new_leader(log, next_epoch, leader_epoch, history);
     // If the leader's next batch has the follower's last epoch, the leader has had all the follower's records.
-    (end < leader.high_watermark || stays_out) && next_epoch != last_epoch(log, end)
+    may_lack_committed_records && next_epoch != last_epoch(log, end)
+}
+
+/// Whether the first answer of a new leader shows that this follower must stay out of sync, because
+/// it has not reached the leader's epoch. `next_epoch` is the epoch of the next batch that it gets.
+///
+/// This stands in for a comparison with the high watermark, which is outdated on a leader that has
+/// just started. Later answers do not count, or the same records would be cut for ever.
+fn is_found_behind_new_leader(
+    log: &Log,
+    next_epoch: LeaderEpoch,
+    leader_epoch: LeaderEpoch,
+    history: History,
+) -> bool {
+    let may_be_elected = history.is_complete;
+    // A mirror's batches have the epochs of another cluster, which say nothing about this leader's.
+    let is_before_leaders_epoch = next_epoch < leader_epoch && !history.is_mirrored;
+    let is_first_answer = log.followed_epoch() != leader_epoch;
+    !may_be_elected && is_before_leaders_epoch && is_first_answer
 }
 
 /// Cuts the log at its high watermark. The leader sends the rest again.
@@ -349,9 +390,13 @@ fn cut_unproven_tail(log: &mut Log, history: History, now: Millis) -> Result<Pos
     }
 }
 
-/// Gathers what is needed to decide whether this follower has missed a tombstone or a marker, if
-/// the leader's next `records` skip any offsets. Returns `None` if they skip none, or if the
-/// follower has all committed records.
+/// Describes the offsets that the leader's next `records` skip, for [`Gap::fetch_again_from`].
+/// Returns `None` if they skip none, or if this follower cannot have missed anything there.
+///
+/// Compaction may have removed a tombstone or a marker from such a gap. That matters if the follower
+/// has older records to which it applied. The decision therefore compares three offsets: where the
+/// gaps end, from where the leader has all tombstones, and how far this log is compacted itself.
+/// Where the leader's offset is not reliable, it compares ages with `delete.retention.ms` instead.
 fn gap_in(
     log: &Log,
     records: &Bytes,
@@ -361,14 +406,17 @@ fn gap_in(
     now: Millis,
 ) -> Option<Gap> {
     let end = log.log_end_offset();
-    // Compaction removes only committed records.
-    let has_committed = history.is_complete && end >= leader.high_watermark;
-
     let gaps_end = end_of_gaps(records, end)?;
-    if has_committed {
+    // Compaction removes only committed records, so a follower that has them all has missed nothing.
+    let may_be_elected = history.is_complete;
+    if may_be_elected && end >= leader.high_watermark {
         return None;
     }
 
+    // A leader that reports its removals stores `complete_from` for a log that is compacted, or has
+    // been.
+    let leader_stores_complete_from =
+        leader.removals.is_some_and(|removals| log.settings().compact || removals.compacted_to > 0);
     // When the follower began to copy its whole log from this leader, if it has.
     let first_copy = log.first_copy().filter(|(epoch, _)| *epoch == leader_epoch);
     Some(Gap {
@@ -378,12 +426,9 @@ fn gap_in(
         compacted_to: log.view().compacted_to(),
         // A transaction from an earlier leader that is open here. Its marker may be in the gap.
         open_before_leader: log.open_before_leader(leader_epoch),
-        // The leader has all tombstones and markers from this offset on. `is_stored` says whether
-        // it remembers that offset across restarts.
+        // The leader has all tombstones and markers from this offset on.
         complete_from: leader.complete_from,
-        is_stored: leader
-            .removals
-            .is_some_and(|removals| log.settings().compact || removals.compacted_to > 0),
+        is_stored: leader_stores_complete_from,
         high_watermark: leader.high_watermark,
         copied_ms: first_copy.map(|(_, began)| now - began),
         // The greatest age that a record in the gap can have.
@@ -392,16 +437,19 @@ fn gap_in(
     })
 }
 
-/// Cuts the log at `from`, or empties it if that is its start, because it may have records whose
-/// tombstone or marker it has missed. The leader sends all that is left of them again.
-fn fetch_again(
+/// Cuts the log at `from`, or empties it if that is its start, so that the records are fetched again.
+/// This follower may have missed a tombstone or a marker for them. The leader's copy has been
+/// compacted with that tombstone or marker, and is therefore right.
+fn cut_for_missed_tombstones(
     log: &mut Log,
     from: Offset,
     history: History,
     now: Millis,
 ) -> Result<Position, Error> {
-    if history.is_complete {
-        // It may be elected. But it lacks committed records, so the metadata is about to change.
+    let may_be_elected = history.is_complete;
+    if may_be_elected {
+        // Such a log must not be cut. But this replica lacks committed records, so it is about to
+        // leave the in-sync set. Fail until the metadata shows that.
         return Err(without_effect("the replica is in sync, and may have missed tombstones"));
     }
 

@@ -31,7 +31,7 @@ const FIRST_PAUSE_MS: Millis = 10;
 const REGISTRATION_MS: Millis = 20;
 /// The age at which a request is abandoned if a new partition is not in it. Otherwise it could wait
 /// `replica.fetch.wait.max.ms` for records of the other partitions, and so would producers to the new one.
-const OVERTAKEN_MS: Millis = 50;
+const ABANDON_AFTER_MS: Millis = 50;
 /// For so many partitions, that age grows by a millisecond: the leader must read them all for the new session.
 const PARTITIONS_PER_MS: usize = 10;
 
@@ -42,16 +42,16 @@ pub(super) enum Step {
     /// The result of a fetch request.
     Answered(Result<FetchResponse, ClientError>),
     /// A backoff has ended.
-    Rested,
+    BackoffEnded,
 }
 
 /// An operation of a link that has not ended yet.
-type Stepping = Pin<Box<dyn Future<Output = Step>>>;
+type Operation = Pin<Box<dyn Future<Output = Step>>>;
 
 /// The age at which a request is abandoned for a new partition. It doubles while none is answered: the leader may be
 /// busy rather than waiting, and goes on working for every abandoned request.
-fn overtaken_after_ms(partitions: usize, overtaken: u32) -> Millis {
-    (OVERTAKEN_MS + (partitions / PARTITIONS_PER_MS) as Millis) << overtaken.min(10)
+fn abandon_after_ms(partitions: usize, abandoned_requests: u32) -> Millis {
+    (ABANDON_AFTER_MS + (partitions / PARTITIONS_PER_MS) as Millis) << abandoned_requests.min(10)
 }
 
 /// A fetcher's connection to its leader.
@@ -66,18 +66,18 @@ pub(super) struct Link {
     address: String,
     connection: Option<Arc<Connection>>,
     /// The operation that the link waits for: connecting, the oldest request, or a backoff.
-    stepping: Option<Stepping>,
+    pending: Option<Operation>,
     /// The time of the request under way.
     asked_at: Option<Millis>,
     /// The later requests of a stream, with their times. The timeout of each begins when it is the oldest.
-    behind: VecDeque<(Stepping, Millis)>,
+    later_requests: VecDeque<(Operation, Millis)>,
     /// Whether the leader can stream.
     leader_can_stream: bool,
     pace: Pace,
     /// Failures since the last answer.
     failures: u32,
     /// Requests that were abandoned since the last answer.
-    overtaken: u32,
+    abandoned_requests: u32,
 }
 
 impl Link {
@@ -97,13 +97,13 @@ impl Link {
             follower,
             address: String::new(),
             connection: None,
-            stepping: None,
+            pending: None,
             asked_at: None,
-            behind: VecDeque::new(),
+            later_requests: VecDeque::new(),
             leader_can_stream: false,
             pace: Pace::default(),
             failures: 0,
-            overtaken: 0,
+            abandoned_requests: 0,
         }
     }
 
@@ -125,15 +125,15 @@ impl Link {
 
     /// Ignores the responses to all requests under way. The next request is a full one, which also ends a stream.
     fn give_up(&mut self, machine: &mut Machine) {
-        self.stepping = None;
+        self.pending = None;
         self.asked_at = None;
-        self.behind.clear();
+        self.later_requests.clear();
         machine.unanswered();
     }
 
     /// The number of requests that the leader has not answered yet.
     fn under_way(&self) -> usize {
-        usize::from(self.asked_at.is_some()) + self.behind.len()
+        usize::from(self.asked_at.is_some()) + self.later_requests.len()
     }
 
     /// The round trip from which the link streams; none if it never does.
@@ -170,42 +170,42 @@ impl Link {
         self.connection.as_ref()
     }
 
-    /// When [`Link::proceed`] must be called next; none if the link only waits for its pending operation.
+    /// When [`Link::begin_next_operation`] must be called next; none if the link only waits for its pending operation.
     pub(crate) fn deadline(&self, machine: &Machine) -> Option<Millis> {
-        match self.stepping {
+        match self.pending {
             _ if machine.streams() => self.pace.due_at(machine, self.under_way()),
-            Some(_) => self.overtaken_at(machine),
+            Some(_) => self.abandon_request_at(machine),
             None => machine.grace_end(),
         }
     }
 
     /// The time at which the request under way is given up; none if there is no new partition.
-    fn overtaken_at(&self, machine: &Machine) -> Option<Millis> {
+    fn abandon_request_at(&self, machine: &Machine) -> Option<Millis> {
         let asked_at = self.asked_at?;
-        if !machine.has_new() {
+        if !machine.has_unrequested_partition() {
             return None;
         }
-        Some(asked_at + overtaken_after_ms(machine.partition_count(), self.overtaken))
+        Some(asked_at + abandon_after_ms(machine.partition_count(), self.abandoned_requests))
     }
 
-    /// Begins the link's next operation (connect, fetch or backoff), unless one is pending.
-    pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
+    /// Begins to connect or to fetch, if that is due. After a failure it begins a backoff instead.
+    pub(crate) fn begin_next_operation(&mut self, machine: &mut Machine, now: Millis) {
         // A stream ends if a partition needs more than appends, if the connection is unusable, or
         // if the round trip is no longer long.
         self.end_unfit_stream(machine, now);
         // The leader may hold the current request for long. A new partition must not wait for that,
-        // so give the request up, with its connection. `overtaken` counts how often in a row.
-        if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
-            self.overtaken += 1;
+        // so give the request up, with its connection.
+        if self.abandon_request_at(machine).is_some_and(|deadline| deadline <= now) {
+            self.abandoned_requests += 1;
             self.disconnect(machine);
         }
 
         // A stream sends its next request when that is due. Without a stream, wait while an
-        // operation is pending (`stepping`), or the leader's address is unknown.
+        // operation is pending, or the leader's address is unknown.
         let waits = if machine.streams() {
             self.deadline(machine).is_none_or(|due| now < due)
         } else {
-            self.stepping.is_some() || self.address.is_empty()
+            self.pending.is_some() || self.address.is_empty()
         };
         if waits {
             return;
@@ -215,7 +215,7 @@ impl Link {
             self.disconnect(machine);
             let address = self.address.clone();
             let settings = self.settings();
-            self.stepping = Some(Box::pin(async move {
+            self.pending = Some(Box::pin(async move {
                 Step::Connected(Connection::open(&address, settings).await.map(Arc::new))
             }));
             return;
@@ -267,14 +267,14 @@ impl Link {
         }
 
         let answer = connection.start(&request, version)?;
-        let answered: Stepping = Box::pin(async move { Step::Answered(answer.wait().await) });
+        let answered: Operation = Box::pin(async move { Step::Answered(answer.wait().await) });
         self.pace.asked(now);
-        // Responses come in order, so the link waits only for the oldest request (`stepping`). The
-        // later ones of a stream queue in `behind`.
-        if self.stepping.is_some() {
-            self.behind.push_back((answered, now));
+        // Responses come in order, so the link waits only for the oldest request (`pending`). The
+        // later ones of a stream queue in `later_requests`.
+        if self.pending.is_some() {
+            self.later_requests.push_back((answered, now));
         } else {
-            self.stepping = Some(answered);
+            self.pending = Some(answered);
             self.asked_at = Some(now);
         }
         Ok(())
@@ -305,9 +305,9 @@ impl Link {
 
     fn back_off(&mut self, pause_ms: Millis) {
         let pause = Duration::from_millis(pause_ms.unsigned_abs());
-        self.stepping = Some(Box::pin(async move {
+        self.pending = Some(Box::pin(async move {
             tokio::time::sleep(pause).await;
-            Step::Rested
+            Step::BackoffEnded
         }));
     }
 
@@ -328,21 +328,27 @@ impl Link {
 
     /// Waits for the pending connect, fetch or backoff to end; for ever if there is none. Cancellation safe.
     pub(crate) async fn step(&mut self) -> Step {
-        match &mut self.stepping {
+        match &mut self.pending {
             Some(step) => step.await,
             None => std::future::pending().await,
         }
     }
 
     /// Handles the end of a connect, fetch or backoff. True if the leader has answered a request.
-    pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
+    pub(crate) fn finish_operation(
+        &mut self,
+        step: Step,
+        machine: &mut Machine,
+        now: Millis,
+    ) -> bool {
         let asked_at = self.asked_at;
-        // In a stream, the next request becomes the one to wait for.
-        (self.stepping, self.asked_at) = self.behind.pop_front().unzip();
+        // In a stream, the next request becomes the one to wait for. Otherwise none is pending.
+        let next_request = self.later_requests.pop_front();
+        self.asked_at = next_request.as_ref().map(|(_, sent_at)| *sent_at);
+        self.pending = next_request.map(|(response, _)| response);
 
         match step {
-            // The backoff has ended.
-            Step::Rested => {}
+            Step::BackoffEnded => {}
             Step::Connected(Ok(connection)) => self.connection = Some(connection),
             Step::Connected(Err(error)) => self.failed(&error.to_string()),
             Step::Answered(Err(error)) => {
@@ -350,7 +356,7 @@ impl Link {
                 self.failed(&error.to_string());
             }
             Step::Answered(Ok(response)) => {
-                self.overtaken = 0;
+                self.abandoned_requests = 0;
                 if let Some(asked_at) = asked_at {
                     self.pace.answered(now - asked_at);
                 }
@@ -376,9 +382,12 @@ mod tests {
 
     #[test]
     fn a_leader_gets_more_time_for_a_large_session_and_after_each_abandoned_request() {
-        assert_eq!(overtaken_after_ms(3, 0), 50);
-        assert_eq!(overtaken_after_ms(10_000, 0), 1_050);
-        assert_eq!([1, 2, 3].map(|overtaken| overtaken_after_ms(3, overtaken)), [100, 200, 400]);
-        assert_eq!(overtaken_after_ms(3, u32::MAX), 51_200);
+        assert_eq!(abandon_after_ms(3, 0), 50);
+        assert_eq!(abandon_after_ms(10_000, 0), 1_050);
+        assert_eq!(
+            [1, 2, 3].map(|abandoned_requests| abandon_after_ms(3, abandoned_requests)),
+            [100, 200, 400]
+        );
+        assert_eq!(abandon_after_ms(3, u32::MAX), 51_200);
     }
 }

@@ -124,7 +124,7 @@ pub(super) struct Machine {
     /// The number of partitions in [`Phase::Ready`].
     ready: usize,
     /// Whether a new partition has become ready since the last request.
-    has_new: bool,
+    has_unrequested_partition: bool,
     /// Start of the next fetch's wait for busy partitions: the last response, or the first job if none was running.
     busy_since: Millis,
     /// The value of `busy_since` when a fetch was last sent without one of the busy partitions.
@@ -189,7 +189,7 @@ impl Machine {
         // `stop_reason.note` records the reason if its condition is true.
         let waits = matches!(phase, Phase::Delayed(_) | Phase::Moved | Phase::Outdated);
         self.stop_reason.note(waits, "a partition waits");
-        self.has_new |= partition.is_new && phase == Phase::Ready;
+        self.has_unrequested_partition |= partition.is_new && phase == Phase::Ready;
 
         // Uncount the old phase, and count the new one.
         match std::mem::replace(&mut partition.phase, phase) {
@@ -389,8 +389,8 @@ impl Machine {
     }
 
     /// Whether a new partition is ready, and the request under way does not include it.
-    pub(crate) const fn has_new(&self) -> bool {
-        self.has_new
+    pub(crate) const fn has_unrequested_partition(&self) -> bool {
+        self.has_unrequested_partition
     }
 
     /// Whether there is something to fetch, and no reason to wait for more.
@@ -404,14 +404,9 @@ impl Machine {
     /// out of the session.
     pub(crate) fn request(&mut self) -> Outline {
         self.assert_invariants();
-        // This request leaves without the partitions that are still busy, so stop waiting for them.
-        // `late_since` limits how long the leader may hold requests while they are left out.
-        if self.awaited > 0 {
-            self.awaited = 0;
-            self.late_since = self.busy_since;
-        }
+        self.stop_awaiting_busy_partitions();
         self.round += 1;
-        self.has_new = false;
+        self.has_unrequested_partition = false;
 
         let changed = std::mem::take(&mut self.changed);
         let mut ids: Vec<_> = if self.session.is_full() {
@@ -433,13 +428,38 @@ impl Machine {
         ids.sort_by_cached_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
         let streams = self.streams();
         let outline = self.session.next(ids.into_iter().map(|id| {
-            let partition =
-                partitions.get(&id).filter(|partition| streams || partition.phase == Phase::Ready);
-            (id, partition.map(Partition::asked))
+            let partition = partitions.get(&id);
+            // The session forgets a partition that is passed as `None`.
+            (
+                id,
+                partition
+                    .filter(|partition| streams || partition.phase == Phase::Ready)
+                    .map(Partition::asked),
+            )
         }));
-        // A stream advances its session now, since its next request does not wait for the response.
+        // Only a stream advances its session now, since its next request does not wait for the response.
         self.stream_requested();
         outline
+    }
+
+    /// Notes that a request leaves without the partitions whose logs are still busy.
+    fn stop_awaiting_busy_partitions(&mut self) {
+        if self.awaited > 0 {
+            self.awaited = 0;
+            // These partitions can only be in a later request, so the leader must not hold this one
+            // for long. That limit is computed from `late_since`.
+            self.late_since = self.busy_since;
+        }
+    }
+
+    /// Handles an error that concerns a whole fetch request.
+    fn on_request_failed(&mut self, code: ErrorCode) {
+        let rules_out_stream = true;
+        self.stop_reason.note(rules_out_stream, "a fetch has failed");
+        // The next request ends the session, unless the error says that the leader has dropped it.
+        // In a stream no error proves that, so the session is not told the code.
+        let reliable_code = if self.streams() { None } else { Some(code) };
+        self.session.failed(reliable_code);
     }
 
     /// Gives up the requests under way.
@@ -458,10 +478,7 @@ impl Machine {
         now: Millis,
     ) -> Result<(), ErrorCode> {
         if let Some(code) = parse_error(response.error_code) {
-            self.stop_reason.note(true, "a fetch has failed");
-            // The session of a broken stream may still exist at the leader, whatever the error. So
-            // hide the code, and the next request ends that session.
-            self.session.failed(if self.streams() { None } else { Some(code) });
+            self.on_request_failed(code);
             return Err(code);
         }
 

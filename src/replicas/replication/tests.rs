@@ -202,7 +202,7 @@ impl goldenscript::Runner for Fetcher {
         }
         match command.name.as_str() {
             "request" => self.describe_request(&mut text)?,
-            "news" => writeln!(text, "{}", self.machine.has_new())?,
+            "news" => writeln!(text, "{}", self.machine.has_unrequested_partition())?,
             _ => {}
         }
         Ok(text)

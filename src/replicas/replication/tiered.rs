@@ -40,6 +40,9 @@ const LASTING_ERRORS: u32 = 35;
 const EPOCH_OF_TARGET: LeaderEpoch = 0;
 const EPOCH_BEFORE_TARGET: LeaderEpoch = 1;
 
+/// The target of a partition whose records have moved to remote storage, or the leader's error.
+type FoundTarget = (Result<Target, ErrorCode>, Moved);
+
 /// The place in the leader's log from which a follower wants records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
@@ -54,32 +57,46 @@ pub(super) struct Target {
 }
 
 /// Asks the leader from where each of the `moved` partitions can be fetched, and for the leader
-/// epochs around that offset. `skips_copied` is the setting of KIP-1023: an empty log then begins
+/// epochs around that offset. `skips_uploaded` is the setting of KIP-1023: an empty log then begins
 /// after the last remote segment.
 pub(super) async fn ask_targets(
     follower: Follower,
     connection: Arc<Connection>,
     moved: Vec<Moved>,
-    skips_copied: bool,
+    skips_uploaded: bool,
 ) -> Vec<(Moved, Result<Target, ErrorCode>)> {
-    // First ask for the leader's log start, its local log start, and its first offset not uploaded.
+    let mut targets = ask_offsets(follower, &connection, moved, skips_uploaded).await;
+    add_epoch_ends(follower, &connection, &mut targets).await;
+    targets.into_iter().map(|(target, moved)| (moved, target)).collect()
+}
+
+/// Asks the leader for its log start, and for the first offset that each follower log should fetch.
+/// The targets' `epoch_before` and `epoch_end` are provisional until [`add_epoch_ends`] has run.
+async fn ask_offsets(
+    follower: Follower,
+    connection: &Connection,
+    moved: Vec<Moved>,
+    skips_uploaded: bool,
+) -> Vec<FoundTarget> {
     let partitions: Vec<_> = moved.iter().map(|moved| (moved.id, moved.followed.clone())).collect();
     let ask = async |timestamp| {
         let request = follower.list_offsets(&partitions, timestamp);
         connection.ask(&request).await.map_err(ErrorCode::from)
     };
-    let pending =
-        async { if skips_copied { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
+    let ask_not_uploaded =
+        async { if skips_uploaded { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
     // Send the ListOffsets requests together, because each response may wait behind a fetch.
-    let (start, local, pending) = tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), pending);
+    let (start, local, not_uploaded) =
+        tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), ask_not_uploaded);
 
     let find_target = |moved: &Moved| {
+        // Reads an offset with its leader epoch.
         let offset_in = |response: &Result<ListOffsetsResponse, ErrorCode>| {
             read_offset(response.as_ref().map_err(|code| *code)?, &moved.id, &moved.followed)
         };
         let is_empty = moved.position.start == moved.position.end;
-        let wanted = match &pending {
-            Some(pending) if is_empty => match offset_in(pending) {
+        let wanted = match &not_uploaded {
+            Some(not_uploaded) if is_empty => match offset_in(not_uploaded) {
                 // The leader does not know KIP-1023.
                 Err(ErrorCode::UnsupportedVersion) => offset_in(&local)?,
                 offset => offset?,
@@ -87,50 +104,53 @@ pub(super) async fn ask_targets(
             _ => offset_in(&local)?,
         };
         let log_start = offset_in(&start)?.start_offset;
-        // The last two fields are provisional, and are corrected below.
         Ok(Target { log_start, wanted, epoch_before: wanted.epoch, epoch_end: None })
     };
-    let mut targets: Vec<_> = moved.into_iter().map(|moved| (find_target(&moved), moved)).collect();
+    moved.into_iter().map(|moved| (find_target(&moved), moved)).collect()
+}
 
-    // Ask where each target's epoch ends, and where the epoch before it does. With these ends the
-    // follower can choose a remote segment that agrees with the leader's log.
+/// Asks the leader where each target's epoch ends, and where the epoch before it does. With these
+/// ends the follower can choose a remote segment that agrees with the leader's log.
+async fn add_epoch_ends(follower: Follower, connection: &Connection, targets: &mut [FoundTarget]) {
     let ask_ends = async |request: OffsetForLeaderEpochRequest| {
         if request.topics.is_empty() {
             return Ok(OffsetForLeaderEpochResponse::default());
         }
         connection.ask(&request).await.map_err(ErrorCode::from)
     };
-    let earlier_request = epoch_ends_request(follower, &targets, EPOCH_BEFORE_TARGET);
-    let target_request = epoch_ends_request(follower, &targets, EPOCH_OF_TARGET);
+    let earlier_request = epoch_ends_request(follower, targets, EPOCH_BEFORE_TARGET);
+    let target_request = epoch_ends_request(follower, targets, EPOCH_OF_TARGET);
     let (earlier_ends, target_ends) =
         tokio::join!(biased; ask_ends(earlier_request), ask_ends(target_request));
 
-    for (target, moved) in &mut targets {
+    for (target, moved) in targets {
         let epoch_end =
             read_epoch_end(&target_ends, moved).ok().map(|(_, end)| end).filter(|end| *end >= 0);
         *target = target.and_then(|target| {
             with_epoch_before(Target { epoch_end, ..target }, moved, &earlier_ends)
         });
     }
-    targets.into_iter().map(|(target, moved)| (moved, target)).collect()
 }
 
-/// Builds the request for the end offsets of the leader epochs that lie `back` before the targets' epochs.
+/// Builds the request that asks the leader, for each partition, where a leader epoch ends.
+///
+/// With `epochs_back` 0 that is the epoch of the first record that the follower wants. With 1 it is
+/// the epoch before, whose end shows which epoch the record before the wanted one has.
 fn epoch_ends_request(
     follower: Follower,
-    targets: &[(Result<Target, ErrorCode>, Moved)],
-    back: LeaderEpoch,
+    targets: &[FoundTarget],
+    epochs_back: i32,
 ) -> OffsetForLeaderEpochRequest {
     let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
     for (target, Moved { id, followed, .. }) in targets {
         // Skip the partitions that have failed already, and those without such an earlier epoch.
-        let Some(target) = target.ok().filter(|target| target.wanted.epoch >= back) else {
+        let Some(target) = target.ok().filter(|target| target.wanted.epoch >= epochs_back) else {
             continue;
         };
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
             current_leader_epoch: followed.leader_epoch,
-            leader_epoch: target.wanted.epoch - back,
+            leader_epoch: target.wanted.epoch - epochs_back,
             ..Default::default()
         };
         match topics.iter_mut().rfind(|topic| *topic.topic == *followed.topic) {
@@ -200,51 +220,60 @@ pub(super) async fn next_task(
 
 /// Returns the task for a follower whose next records are only in remote storage. A log under
 /// repair gets the batches that it needs from there. Any other log begins anew after a remote
-/// segment.
+/// segment, so that it can fetch from `target`, the first offset that it wants from the leader.
 async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Result<Task, Error> {
     let id = &moved.id;
-    let after = moved.position;
+    let position = moved.position;
     let replica = spec.table.get(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let Some(tier) = spec.table.tier() else {
         let text = "remote.log.storage.system.enable is false on this node";
         return Err(ApiError::new(ErrorCode::InvalidConfig, text).into());
     };
     if !replica.is_tiered() {
-        return Err(not_yet(
+        return Err(retry_later(
             "this node's metadata does not show remote storage enabled for the topic",
         ));
     }
 
     // A log under repair only needs the batches at its damaged offset, which is then its position.
     // They are passed on as if the leader had sent them.
-    if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
+    if position.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
         let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
-        let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
+        let records = remote.batches((position.end, Offset::MAX), REPAIR_BYTES).await?;
+        // No answer of the leader has told its high watermark, so the follower keeps its own.
         let leader = LeaderOffsets {
             start: target.log_start,
-            high_watermark: after.high_watermark,
+            high_watermark: position.high_watermark,
             ..LeaderOffsets::default()
         };
-        return Ok(Task::Append { after, records, leader });
+        return Ok(Task::Append { after: position, records, leader });
     }
 
     // The follower was sent here because the records between its end and the target are only in
     // remote storage. If there are no such records any more, fetch again.
-    if target.wanted.start_offset <= target.log_start.max(after.end) {
-        return Err(not_yet("the leader's log has changed since its answer"));
+    let first_needed = target.log_start.max(position.end);
+    if target.wanted.start_offset <= first_needed {
+        return Err(retry_later("the leader's log has changed since its answer"));
     }
     spec.metrics.tiering.count(&moved.followed.topic, RemoteEvent::BuildRequest, 1);
-    Ok(Task::Begin { after, beginning: Box::new(beginning(tier, id, target).await?) })
+    let beginning = Box::new(download_beginning(tier, id, target).await?);
+    Ok(Task::Begin { after: position, beginning })
 }
 
-/// Downloads the state of the log at the end of the remote segment that has the record before the
-/// target: its leader epochs and its producers.
-async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
+/// Downloads the state with which a follower begins its log anew: the leader epochs and the producers
+/// at the end of a remote segment. The segment is chosen so that the follower can then fetch from
+/// the leader, which has the records from `target.wanted` on.
+async fn download_beginning(
+    tier: &Tier,
+    id: &TopicIdPartition,
+    target: Target,
+) -> Result<Beginning, Error> {
     let Target { log_start, wanted, epoch_before, epoch_end } = target;
-    let segments =
-        tier.segments(id).ok_or_else(|| not_yet("the remote log metadata is not loaded yet"))?;
+    let segments = tier
+        .segments(id)
+        .ok_or_else(|| retry_later("the remote log metadata is not loaded yet"))?;
     let segment = segments.for_follower(wanted, epoch_before, epoch_end).ok_or_else(|| {
-        not_yet(&format!(
+        retry_later(&format!(
             "no remote segment has the offset {} of epoch {epoch_before}",
             wanted.start_offset - 1
         ))
@@ -256,14 +285,15 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
     let index = async |kind| {
         tier.storage.index(&key, kind).await.map(Option::unwrap_or_default).map_err(store_error)
     };
-    let text = index(IndexKind::LeaderEpochs).await?;
+    let epochs_file = index(IndexKind::LeaderEpochs).await?;
     let producers = index(IndexKind::Producers).await?;
 
     // Parse both files, and check that they fit the segment's end and its last epoch.
-    let checked = decode_state(&producers, &text, offset, last_epoch);
+    let checked = decode_state(&producers, &epochs_file, offset, last_epoch);
     let epochs = checked.map_err(|why| {
-        // Evict the segment's cached data: only the cached copy may be corrupt.
-        tier.storage.forget(&key, 0..0);
+        // Only the cached copy of the files may be corrupt, so evict the segment's indexes.
+        let no_batches = 0..0;
+        tier.storage.forget(&key, no_batches);
         Error::Corrupt(format!("the remote segment {} is damaged: {why}", key.id))
     })?;
     Ok(Beginning { log_start, offset, epochs, producers })
@@ -287,6 +317,6 @@ fn decode_state(
 }
 
 /// The error for a state that is usually transient.
-fn not_yet(text: &str) -> Error {
+fn retry_later(text: &str) -> Error {
     ApiError::new(ErrorCode::ReplicaNotAvailable, text.to_owned()).into()
 }

@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Context, Handler};
 use tokio::sync::oneshot;
 
-use super::{Answer, PartitionActor, State, Written};
+use super::{Answer, PartitionActor, PartitionSpec, State, Written};
 use crate::partition::append::{Acks, AppendResult};
 use crate::partition::undo;
+use vltava_log::Log;
 use vltava_log::append::Appended;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
 
@@ -35,12 +36,12 @@ pub(in crate::partition) struct Uncommitted {
     /// How often the log had been truncated when the uncommitted records were written.
     truncations: u64,
     /// The end offset of the records that are written, and synced if the topic requires it.
-    written: Offset,
+    committable_end: Offset,
 }
 
 impl Default for Uncommitted {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), epoch: NONE, truncations: 0, written: 0 }
+        Self { waiting: VecDeque::new(), epoch: NONE, truncations: 0, committable_end: 0 }
     }
 }
 
@@ -55,7 +56,11 @@ impl Uncommitted {
     /// Checks, in debug builds, what must hold after each group of appends to a log that ends at `log_end`.
     fn assert_invariants(&self, log_end: Offset) {
         if cfg!(debug_assertions) {
-            assert!(self.written <= log_end, "offset {} is not in the log", self.written);
+            assert!(
+                self.committable_end <= log_end,
+                "offset {} is not in the log",
+                self.committable_end
+            );
             // A repeated batch has the offsets of its first attempt.
             let new = self
                 .waiting
@@ -88,75 +93,91 @@ impl Uncommitted {
     }
 }
 
+/// This node's role in a partition.
+#[derive(Clone, Copy)]
+pub(in crate::partition) struct Leadership {
+    /// Whether this node is the leader, and its log is ready to be written.
+    pub(super) may_lead: bool,
+    pub(super) epoch: LeaderEpoch,
+}
+
+/// Writes the markers for the transactions that are still open in a topic that `vltava undo` has
+/// restored. Each new leader does so, because the first may have failed before this replica got its
+/// markers.
+fn end_restored_transactions(
+    spec: &PartitionSpec,
+    log: &mut Log,
+    epoch: LeaderEpoch,
+) -> Result<(), Error> {
+    let Some(restored_in) = spec.replica.history().restored_in else { return Ok(()) };
+    let committed_producers = undo::committed(&spec.table, &spec.replica);
+    log.end_restored_transactions(restored_in, &committed_producers, epoch, spec.clock.now())?;
+    Ok(())
+}
+
 impl PartitionActor {
-    /// Catches up with changes of the leadership, before records are written or committed:
-    ///
-    /// 1. A leader finishes what the tools `vltava storage recover` and `vltava undo` have left.
-    /// 2. If the log was truncated, the appends that wait for their commit are refused.
-    /// 3. In a new leader epoch, notes up to which offset this replica counts as having the
-    ///    records. That is the log's end, or only its durable part if a sync is outstanding.
-    ///
-    /// Returns whether this node may act as the leader, and the leader epoch.
-    pub(in crate::partition) fn enter_epoch(
+    /// Catches up with any change of the leadership. Called each time before records are written or
+    /// committed.
+    pub(in crate::partition) fn catch_up_with_leadership(
         &mut self,
         ctx: &mut Context<Self>,
-    ) -> (bool, LeaderEpoch) {
-        let State::Open(log) = &mut self.state else { return (false, NONE) };
+    ) -> Leadership {
+        let State::Open(log) = &mut self.state else {
+            return Leadership { may_lead: false, epoch: NONE };
+        };
         let (leads, epoch) = log.view().leadership();
-        let uncommitted = &mut self.uncommitted;
-        // `vltava storage recover` marks logs for a comparison with their leader's. A leader has
-        // nobody to compare with, so `trust` removes the mark.
+        let begins_to_lead = leads && epoch != self.uncommitted.epoch;
+
+        // `vltava storage recover` marks logs for a comparison with their leader's, by a file called
+        // `abandoned`. A leader has nobody to compare with, so `trust` removes the mark.
         if leads && let Err(error) = log.trust() {
             tracing::warn!(partition = %self.spec.replica.name, %error, "cannot remove the file `abandoned` from the log's directory: as a follower, \
                  this replica will compare its last batch with its leader's again");
         }
 
-        // `vltava undo` restores a deleted topic with its transactions still open, and the first
-        // leader ends them. That leader may have failed before this replica got its markers, so
-        // each new leader repeats the work.
-        if leads
-            && epoch != uncommitted.epoch
-            && let Some(restored_in) = self.spec.replica.history().restored_in
-            && let Err(error) = log.end_restored_transactions(
-                restored_in,
-                &undo::committed(&self.spec.table, &self.spec.replica),
-                epoch,
-                self.spec.clock.now(),
-            )
-        {
+        if begins_to_lead && let Err(error) = end_restored_transactions(&self.spec, log, epoch) {
             super::log_failed_write(&mut self.failed_write_at, log, &error);
             self.spec.replica.note_failed_write();
             // Restarts the actor if the write has left the log in a failed state.
             self.check_log(ctx);
-            return (false, epoch);
+            return Leadership { may_lead: false, epoch };
         }
 
-        let end = log.log_end_offset();
         let truncations = log.truncations();
-        if truncations != uncommitted.truncations {
+        if truncations != self.uncommitted.truncations {
             // A new leader's log lacked the uncommitted records, so they were truncated. Offsets may be reused.
-            uncommitted.truncations = truncations;
-            uncommitted.refuse_all();
+            self.uncommitted.truncations = truncations;
+            self.uncommitted.refuse_all();
         }
 
-        if leads && epoch != uncommitted.epoch {
-            uncommitted.epoch = epoch;
-            uncommitted.written = end;
-            // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
-            let is_due = log.is_flush_due(self.spec.clock.now());
-            if is_due || self.syncing || !self.unsynced.is_empty() {
-                // The topic requires a sync that has not ended yet. Even if the followers have the
-                // records, they must not be committed before they are on this disk too.
-                uncommitted.written = log.durable_end().min(end);
-                // Queue an empty group of appends. When the sync ends, the group is published like
-                // any other, which moves `written` up to `end`.
-                self.unsynced.push(Written { answers: Vec::new(), end, truncations });
-                if is_due && !log.is_failed() {
-                    self.sync(ctx);
-                }
+        if begins_to_lead {
+            self.begin_leading(epoch, ctx);
+        }
+        Leadership { may_lead: leads, epoch }
+    }
+
+    /// Notes how far a new leader may commit the records that it finds in its log. That is the
+    /// log's end, or only its durable part if the topic requires a sync that has not ended yet.
+    fn begin_leading(&mut self, epoch: LeaderEpoch, ctx: &mut Context<Self>) {
+        let State::Open(log) = &mut self.state else { return };
+        let end = log.log_end_offset();
+        self.uncommitted.epoch = epoch;
+        self.uncommitted.committable_end = end;
+
+        // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
+        let is_sync_due = log.is_flush_due(self.spec.clock.now());
+        if is_sync_due || self.syncing || !self.unsynced.is_empty() {
+            // Even if the followers have the records, they must not be committed before they are on
+            // this disk too.
+            self.uncommitted.committable_end = log.durable_end().min(end);
+            // The end of a sync raises `committable_end` only for the appends that wait for it. So
+            // queue an entry for the existing records, without any producer to answer.
+            let truncations = self.uncommitted.truncations;
+            self.unsynced.push(Written { answers: Vec::new(), end, truncations });
+            if is_sync_due && !log.is_failed() {
+                self.sync(ctx);
             }
         }
-        (leads, epoch)
     }
 
     /// Handles a group of appends that are in the log, and synced if the topic requires it. From
@@ -172,7 +193,7 @@ impl PartitionActor {
             return;
         }
 
-        self.uncommitted.written = group.end;
+        self.uncommitted.committable_end = group.end;
         if self.spec.replica.is_alone() && self.uncommitted.waiting.is_empty() {
             // Without other replicas all that is written is committed. The producers are answered
             // before the consumers are woken.
@@ -201,7 +222,7 @@ impl PartitionActor {
 
     /// Marks the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
     pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
-        let (leads, _) = self.enter_epoch(ctx);
+        let leads = self.catch_up_with_leadership(ctx).may_lead;
         let State::Open(log) = &self.state else { return };
         if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
             let end = log.log_end_offset();
@@ -214,7 +235,7 @@ impl PartitionActor {
 
     /// Moves the high watermark as far as possible.
     pub(in crate::partition) fn commit(&mut self, ctx: &mut Context<Self>) {
-        let (leads, epoch) = self.enter_epoch(ctx);
+        let Leadership { may_lead: leads, epoch } = self.catch_up_with_leadership(ctx);
         let replica = &self.spec.replica;
         let State::Open(log) = &mut self.state else { return };
         if !leads {
@@ -223,7 +244,7 @@ impl PartitionActor {
 
         let now = self.spec.clock.monotonic();
         let Some((high_watermark, has_enough)) =
-            replica.commit(log, &self.spec.table, epoch, self.uncommitted.written, now)
+            replica.commit(log, &self.spec.table, epoch, self.uncommitted.committable_end, now)
         else {
             return;
         };

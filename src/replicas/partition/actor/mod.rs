@@ -33,7 +33,7 @@ use super::replica::Replica;
 use super::reports::Reporter;
 use super::status::{Cause, Occasion};
 use super::table::PartitionTable;
-use committing::Uncommitted;
+use committing::{Leadership, Uncommitted};
 use inbox::Notice;
 use verifying::{Admission, VerificationRequest, Verifying};
 use vltava_log::Log;
@@ -42,7 +42,7 @@ use vltava_log::producers::Origin;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::{Error, ErrorCode};
-use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_runtime::relay::before_copying;
 use vltava_runtime::supervision::DeathWatch;
 
@@ -199,7 +199,7 @@ impl PartitionActor {
     /// refused, and those that begin a transaction wait for its verification. The others are
     /// answered after the sync and the replication that they need.
     fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
-        let (leads, epoch) = self.enter_epoch(ctx);
+        let Leadership { may_lead, epoch } = self.catch_up_with_leadership(ctx);
         let log = match &mut self.state {
             State::Open(log) => log,
             State::AtRest => return,
@@ -216,30 +216,9 @@ impl PartitionActor {
         let mut replies = SmallVec::<[_; 1]>::with_capacity(appends.len());
         let now = self.spec.clock.now();
         let mut verifications = Vec::new();
-        let replica = &self.spec.replica;
-        let has_enough = replica.has_enough_in_sync();
-        // A mirrored topic is a read-only copy from another cluster. A fenced topic refuses
-        // producers, because another cluster takes its writes or is about to.
-        let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
+        let gate = AppendGate::new(&self.spec.replica, log, may_lead);
         for append in appends {
-            // Checked now, because the leadership may have changed while the append waited.
-            if let Err(code) = replica.check_leader(append.leader_epoch) {
-                append.refuse(code);
-                continue;
-            }
-            if !leads || (is_fenced && append.origin == Origin::Client) {
-                append.refuse(ErrorCode::NotLeaderOrFollower);
-                continue;
-            }
-            // `is_planted` switches on a deliberate bug, which the simulator must find.
-            if is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
-                append.refuse_as_mirrored(log.log_end_offset(), log.log_start_offset());
-                continue;
-            }
-            if append.acks == Acks::All && !has_enough {
-                append.refuse(ErrorCode::NotEnoughReplicas);
-                continue;
-            }
+            let Some(append) = gate.pass_or_refuse(append, log) else { continue };
             // `admit` keeps an append that begins a transaction until the coordinator has verified
             // it (KIP-890). The requests for that are sent at the end of this function.
             match self.verifying.admit(append, log, now) {
@@ -256,32 +235,20 @@ impl PartitionActor {
             }
         }
 
-        // Forget which transactions were just verified: once their records are written, the log
-        // knows them. If the log rejects a batch instead, the producer's retry must be verified
-        // anew.
-        self.verifying.written();
+        // Once the records of a verified transaction are written, the log knows it. If the log
+        // rejects a batch instead, the producer's retry must be verified anew.
+        self.verifying.forget_verified();
         // A test can make the actor pause or panic here.
         #[cfg(debug_assertions)]
         vltava_runtime::faults::pass("append", &self.spec.replica.name.topic);
 
         // Without appends, the log must not record an epoch in which this node may not be the leader.
-        if !group.is_empty() {
-            // A timestamp from a clock that is behind would make the records expire early on other
-            // brokers. `stamp` takes the cluster's time in that case.
-            let time = if log.settings().log_append_time {
-                self.spec.table.deletions().stamp(&self.spec.clock)
-            } else {
-                now
-            };
-            // Wake the other threads first, if copying the records will keep this thread busy for
-            // long.
-            before_copying(group.iter().map(|append| append.records.len()).sum());
-            let written = log.append_as_leader(&mut group, epoch, time);
+        if !group.is_empty()
+            && let Err(error) = append_group(&self.spec, log, &mut group, epoch, now)
+        {
             // The producers get their errors from `group`, where the log has put each result.
-            if let Err(error) = written {
-                log_failed_write(&mut self.failed_write_at, log, &error);
-                replica.note_failed_write();
-            }
+            log_failed_write(&mut self.failed_write_at, log, &error);
+            self.spec.replica.note_failed_write();
         }
 
         let answers = replies
@@ -291,8 +258,7 @@ impl PartitionActor {
             .collect();
         let end = log.log_end_offset();
         let truncations = log.truncations();
-        let written = Written { answers, end, truncations };
-        self.publish_or_sync(written, now, ctx);
+        self.publish_or_sync(Written { answers, end, truncations }, now, ctx);
         for verification in verifications {
             self.verify(verification, ctx);
         }
@@ -310,6 +276,71 @@ impl PartitionActor {
             }
         }));
     }
+}
+
+/// Decides which appends of one group the partition takes.
+struct AppendGate<'a> {
+    replica: &'a Replica,
+    /// Whether this node was the leader, with a log ready to be written, when the group began.
+    may_lead: bool,
+    has_enough_in_sync: bool,
+    /// Whether the topic is a read-only copy from another cluster.
+    is_mirrored: bool,
+    /// Whether the topic refuses producers, because another cluster takes its writes or is about to.
+    is_fenced: bool,
+}
+
+impl<'a> AppendGate<'a> {
+    fn new(replica: &'a Replica, log: &mut Log, may_lead: bool) -> Self {
+        let has_enough_in_sync = replica.has_enough_in_sync();
+        let (is_mirrored, is_fenced) = prepare_mirror(replica, log);
+        Self { replica, may_lead, has_enough_in_sync, is_mirrored, is_fenced }
+    }
+
+    /// Returns `append` if it may be written. Otherwise answers it with an error.
+    #[inline]
+    fn pass_or_refuse(&self, append: Append, log: &Log) -> Option<Append> {
+        // Checked now, because the leadership may have changed while the append waited.
+        if let Err(code) = self.replica.check_leader(append.leader_epoch) {
+            append.refuse(code);
+            return None;
+        }
+        if !self.may_lead || (self.is_fenced && append.origin == Origin::Client) {
+            append.refuse(ErrorCode::NotLeaderOrFollower);
+            return None;
+        }
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        if self.is_mirrored && !vltava_runtime::faults::is_planted("mirror-takes-writes") {
+            append.refuse_as_mirrored(log.log_end_offset(), log.log_start_offset());
+            return None;
+        }
+        if append.acks == Acks::All && !self.has_enough_in_sync {
+            append.refuse(ErrorCode::NotEnoughReplicas);
+            return None;
+        }
+        Some(append)
+    }
+}
+
+/// Appends `group` to the leader's log, which puts the result of each append into `group`.
+fn append_group(
+    spec: &PartitionSpec,
+    log: &mut Log,
+    group: &mut [PendingAppend],
+    epoch: LeaderEpoch,
+    now: Millis,
+) -> Result<(), Error> {
+    // A timestamp from a clock that is behind would make the records expire early on other brokers.
+    // `stamp` takes the cluster's time in that case.
+    let time = if log.settings().log_append_time {
+        spec.table.deletions().stamp(&spec.clock)
+    } else {
+        now
+    };
+    // Wake the other threads first, if copying the records will keep this thread busy for long.
+    before_copying(group.iter().map(|append| append.records.len()).sum());
+    log.append_as_leader(group, epoch, time)?;
+    Ok(())
 }
 
 /// Makes the leader of a stopped mirror forget the producers of its source. Returns whether the

@@ -174,8 +174,8 @@ impl PartitionActor {
 
         // A crash may have left a gap of missing records in the log. No sync moves the recovery
         // point past it, so a sync would stay due for ever. Sync again only for appends that wait.
-        let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
-        let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
+        let sync_cannot_advance = log.gap().is_some() && self.unsynced.is_empty();
+        let due = !sync_cannot_advance && log.is_flush_due(self.spec.clock.now());
         self.publish_all(groups, ctx);
         if due {
             self.sync(ctx);

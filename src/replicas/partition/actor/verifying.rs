@@ -126,7 +126,7 @@ impl Verifying {
     }
 
     /// Forgets the verified transactions when a group of appends is written: from then on the log tracks them.
-    pub(in crate::partition) fn written(&mut self) {
+    pub(in crate::partition) fn forget_verified(&mut self) {
         self.agreed.clear();
     }
 }

@@ -52,16 +52,32 @@ impl DiskWatch {
         Self { spec, disks, replicas: Watch::default(), _watch: watch }
     }
 
-    /// Updates the health of each disk from how long its file system calls have been waiting, and
-    /// starts a probe (a small synced write) where its health is in doubt. Then refuses the appends
-    /// that wait for a stalled disk, and lets replicas that cannot serve give up their leadership.
+    /// The regular check: updates the health of each disk, refuses the appends that wait for a
+    /// stalled disk, and lets replicas that cannot serve give up their leadership.
     fn check(&mut self, ctx: &mut Context<Self>) {
         let config = self.spec.config.load_full();
         let logs = self.spec.logs.clone();
+        let blocked = self.update_health(&config, &logs, ctx);
+        self.publish_health(&config, &logs, blocked);
+
+        if logs.devices().iter().any(|device| device.is_stalled()) {
+            self.refuse_appends();
+        }
+        self.replicas.check(&self.spec, CHECK_INTERVAL);
+    }
+
+    /// Updates the health of each disk from how long its file system calls have been waiting, and
+    /// starts a probe (a small synced write) where its health is in doubt. Returns for each disk
+    /// whether it is blocked, which means that a write has been waiting for seconds.
+    fn update_health(
+        &mut self,
+        config: &Config,
+        logs: &Arc<LogManager>,
+        ctx: &mut Context<Self>,
+    ) -> Vec<bool> {
         let timeout =
             u64::try_from(config.log_dir_response_timeout_ms()).ok().map(Duration::from_millis);
 
-        // For each disk, whether a write has been waiting for seconds.
         let mut blocked = Vec::with_capacity(self.disks.len());
         for (log_dir, dir) in logs.dirs().iter().enumerate() {
             let waits = dir.device().waits();
@@ -75,16 +91,18 @@ impl DiskWatch {
             }
             blocked.push(self.disks[log_dir].is_blocked(waits));
             if self.disks[log_dir].health() != before {
-                // Logs the new health.
-                self.announce(log_dir);
+                self.log_health(log_dir);
             }
         }
+        blocked
+    }
 
-        // Appends for a "stalled" disk are refused at once. A blocked disk counts as stalled if it
-        // has been found to hang, or already before that if another disk of this node works:
-        // waiting requests would hold up the partitions of that disk, which share their
-        // connections.
-        let has_working = blocked.contains(&true) && has_working_disk(&config, &logs, &blocked);
+    /// Copies the health of each disk to its `Device`, where the rest of the node reads it, and
+    /// decides which of the `blocked` disks are *stalled*: their appends are refused at once.
+    fn publish_health(&self, config: &Config, logs: &LogManager, blocked: Vec<bool>) {
+        // Requests that wait for a blocked disk hold up their connections, and so the partitions of
+        // other disks. If another disk works, stall the blocked one before it is known to hang.
+        let has_working = blocked.contains(&true) && has_working_disk(config, logs, &blocked);
         for ((disk, device), is_blocked) in
             self.disks.iter().zip(logs.devices().iter()).zip(blocked)
         {
@@ -97,14 +115,9 @@ impl DiskWatch {
                 self.spec.table.count_log_failure();
             }
         }
-
-        if logs.devices().iter().any(|device| device.is_stalled()) {
-            self.refuse_appends();
-        }
-        self.replicas.check(&self.spec, CHECK_INTERVAL);
     }
 
-    fn announce(&self, log_dir: usize) {
+    fn log_health(&self, log_dir: usize) {
         let path = self.spec.logs.dirs()[log_dir].path().display();
         match self.disks[log_dir].health() {
             Health::Hung => {

@@ -11,7 +11,7 @@ use vltava_runtime::device::{Health, Waits};
 /// The time between two checks.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A call that waits this long starts a probe.
-const SUSPICIOUS: Duration = Duration::from_secs(1);
+const SUSPICIOUS_WAIT: Duration = Duration::from_secs(1);
 /// A write that waits this long marks the disk as stalled.
 const STALLED: Duration = Duration::from_millis(1_250);
 /// The time for which a disk must respond after its first hang, before its replicas rejoin.
@@ -19,20 +19,20 @@ const RECOVERY_MIN: Duration = Duration::from_secs(2);
 /// The longest such time, after repeated hangs.
 const RECOVERY_MAX: Duration = Duration::from_secs(64);
 /// After this long without a disk hang, the next hang counts as the first.
-const FORGIVEN: Duration = Duration::from_secs(600);
+const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
 
 /// The health of one disk.
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     health: Health,
     /// The time in the present state of health.
-    age: Duration,
+    time_in_state: Duration,
     /// How long the running probe write has waited; none if no probe is running.
-    probe: Option<Duration>,
+    probe_wait: Option<Duration>,
     /// For how long every health check has found a read or a write waiting on the disk.
-    blocked: Duration,
+    blocked_for: Duration,
     /// The time that the disk must stay in [`Health::Recovering`]; zero before the first hang.
-    recovery: Duration,
+    recovery_time: Duration,
 }
 
 impl Machine {
@@ -42,75 +42,82 @@ impl Machine {
 
     /// Whether a write has been waiting for seconds.
     pub(super) fn is_blocked(&self, waits: Waits) -> bool {
-        waits.write >= STALLED && self.blocked > CHECK_INTERVAL
+        waits.write >= STALLED && self.blocked_for > CHECK_INTERVAL
     }
 
     /// Advances the disk's health by one check, given how long its calls have been waiting. Returns
     /// `true` if a probe must be started. Without a `timeout` every disk counts as healthy.
-    ///
-    /// - A disk becomes `Hung` if a probe is overdue, or if a call waits for twice the `timeout`.
-    /// - It becomes `Recovering` when no probe is outstanding and no read or write is slow.
-    /// - It becomes `Healthy` once it has been recovering for the time `self.recovery`.
     pub(super) fn check(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
         let Some(timeout) = timeout else {
             // Forget everything, except that a probe may still be running.
-            *self = Self { probe: self.probe, ..Self::default() };
+            *self = Self { probe_wait: self.probe_wait, ..Self::default() };
             return false;
         };
 
-        // `blocked` is how long the oldest call has waited. It grows by at most one interval for
-        // each check, so a pause of the process does not count. `probe` is how long the running
-        // probe has waited, and `age` is the time in the present state of health.
-        let wait = waits.read.max(waits.write);
-        self.blocked = if wait >= CHECK_INTERVAL {
-            wait.min(self.blocked + CHECK_INTERVAL)
-        } else {
-            Duration::ZERO
-        };
-        self.probe = self.probe.map(|waited| waited + CHECK_INTERVAL);
-        self.age += CHECK_INTERVAL;
-
-        // A probe starts only when a call has waited for `SUSPICIOUS`, so that time counts too.
-        let is_probe_overdue = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout);
-        // A disk may complete the probe, and still retry one bad sector for minutes.
-        let is_blocked_too_long = self.blocked >= timeout.max(SUSPICIOUS) * 2;
-        let hangs = is_probe_overdue || is_blocked_too_long;
-        let answers = self.probe.is_none() && wait < SUSPICIOUS;
-
-        match self.health {
-            Health::Healthy | Health::Recovering if hangs => {
-                // The recovery time doubles with each hang. After a long healthy time (`FORGIVEN`)
-                // it starts again at the minimum.
-                let is_first = self.health == Health::Healthy && self.age >= FORGIVEN;
-                let doubled = if is_first { Duration::ZERO } else { self.recovery * 2 };
-                self.recovery = doubled.clamp(RECOVERY_MIN, RECOVERY_MAX);
-                self.enter(Health::Hung);
-            }
-            Health::Hung if answers => self.enter(Health::Recovering),
-            Health::Recovering if answers && self.age >= self.recovery => {
-                self.enter(Health::Healthy)
-            }
-            _ => {}
-        }
+        let longest_wait = waits.read.max(waits.write);
+        self.advance_timers(longest_wait);
+        self.update_health(longest_wait, timeout);
 
         // A recovering disk is probed all the time. `waits.long` is for calls that may be slow on a
         // healthy disk, such as the sync of a segment. They start a probe, but are never a hang.
-        let needs_probe = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
-        let starts_probe = needs_probe && self.probe.is_none();
+        let needs_probe =
+            self.health == Health::Recovering || longest_wait.max(waits.long) >= SUSPICIOUS_WAIT;
+        let starts_probe = needs_probe && self.probe_wait.is_none();
         if starts_probe {
-            self.probe = Some(Duration::ZERO);
+            self.probe_wait = Some(Duration::ZERO);
         }
         starts_probe
     }
 
+    /// Lets one check interval pass. No timer grows by more, so a pause of the process does not count.
+    fn advance_timers(&mut self, longest_wait: Duration) {
+        self.blocked_for = if longest_wait >= CHECK_INTERVAL {
+            longest_wait.min(self.blocked_for + CHECK_INTERVAL)
+        } else {
+            Duration::ZERO
+        };
+        self.probe_wait = self.probe_wait.map(|waited| waited + CHECK_INTERVAL);
+        self.time_in_state += CHECK_INTERVAL;
+    }
+
+    /// Moves the disk from `Healthy` to `Hung`, from there to `Recovering`, and then back to either.
+    fn update_health(&mut self, longest_wait: Duration, timeout: Duration) {
+        // A probe starts only when a call has waited for `SUSPICIOUS_WAIT`, so that time counts too.
+        let is_probe_overdue =
+            self.probe_wait.is_some_and(|waited| waited + SUSPICIOUS_WAIT >= timeout);
+        // A disk may complete the probe, and still retry one bad sector for minutes.
+        let is_blocked_too_long = self.blocked_for >= timeout.max(SUSPICIOUS_WAIT) * 2;
+        let hangs = is_probe_overdue || is_blocked_too_long;
+        let answers = self.probe_wait.is_none() && longest_wait < SUSPICIOUS_WAIT;
+
+        match self.health {
+            Health::Healthy | Health::Recovering if hangs => {
+                // The recovery time doubles with each hang, unless the last one is long ago.
+                let is_forgiven =
+                    self.health == Health::Healthy && self.time_in_state >= FORGIVEN_AFTER;
+                self.recovery_time = if is_forgiven {
+                    RECOVERY_MIN
+                } else {
+                    (self.recovery_time * 2).clamp(RECOVERY_MIN, RECOVERY_MAX)
+                };
+                self.enter(Health::Hung);
+            }
+            Health::Hung if answers => self.enter(Health::Recovering),
+            Health::Recovering if answers && self.time_in_state >= self.recovery_time => {
+                self.enter(Health::Healthy)
+            }
+            _ => {}
+        }
+    }
+
     /// Records that the probe has ended, with or without an error.
     pub(super) const fn probed(&mut self) {
-        self.probe = None;
+        self.probe_wait = None;
     }
 
     const fn enter(&mut self, health: Health) {
         self.health = health;
-        self.age = Duration::ZERO;
+        self.time_in_state = Duration::ZERO;
     }
 }
 

@@ -81,7 +81,7 @@ pub(super) enum Step {
     /// Leave the in-sync set, and ask not to be elected.
     Yield,
     /// Be electable again.
-    Back,
+    ServeAgain,
 }
 
 /// Decides the next step of a replica with an obstacle, or `None` if it stays as it is.
@@ -98,7 +98,7 @@ pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Optio
 
     let should_yield = match role {
         // A replica that can do a part of its work is better than no leader.
-        Role::Leaderless => return (yields && obstacle.is_partial()).then_some(Step::Back),
+        Role::Leaderless => return (yields && obstacle.is_partial()).then_some(Step::ServeAgain),
         _ if lasted < delay || !facts.has_successor => false,
         Role::Leader => hears_others() || lasted >= facts.patience.max(OTHERS_NOTICE),
         // A replica that has rejoined leaves again only if producers would wait for it.
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(first_step(yielding, true), None);
         assert_eq!(first_step(Facts { fails_now: true, ..yielding }, true), Some((1, Step::Yield)));
         let leaderless = Facts { role: Role::Leaderless, ..yielding };
-        assert_eq!(first_step(leaderless, true), Some((0, Step::Back)));
+        assert_eq!(first_step(leaderless, true), Some((0, Step::ServeAgain)));
         assert_eq!(first_step(Facts { obstacle: Obstacle::Key, ..leaderless }, true), None);
     }
 }

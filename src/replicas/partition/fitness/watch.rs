@@ -30,10 +30,11 @@ pub(in crate::partition) struct Watch {
 /// The state of one replica with an obstacle.
 #[derive(Default)]
 struct Trouble {
-    /// Counted in checks, so that a pause of the whole process does not count.
+    /// How long the obstacle has lasted. Counted in checks, so that a pause of the whole process
+    /// does not count.
     lasted: Duration,
     /// The partition's epoch when the replica last asked to leave the in-sync set.
-    reported_in: Option<i32>,
+    reported_partition_epoch: Option<i32>,
 }
 
 impl Watch {
@@ -73,7 +74,7 @@ impl Watch {
             let Some(obstacle) = replica.obstacle(&spec.table, &spec.logs) else {
                 // The obstacle is gone. If the replica was yielding, tell the controller that it is
                 // back.
-                step_back(spec, &replica);
+                serve_again(spec, &replica);
                 return false;
             };
             if let Some(partition) = image.topics.partition_by_id(id.topic_id, id.partition) {
@@ -86,6 +87,15 @@ impl Watch {
 }
 
 impl Trouble {
+    /// Returns the earliest time at which a follower's fetch shows that the follower works.
+    ///
+    /// The followers may have the same obstacle. They then stop fetching within `FETCHES_END` of its
+    /// beginning, so only later fetches count. Neither does a fetch count that is too long ago.
+    fn fetches_count_from(&self, now: Millis) -> Millis {
+        let fetch_age_max = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
+        now - fetch_age_max.as_millis() as Millis
+    }
+
     /// Makes the replica yield, or serve again, if [`decide`] says so, and tells the controller.
     fn act(
         &mut self,
@@ -110,36 +120,34 @@ impl Trouble {
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
         };
 
-        // The followers may have the same obstacle, and then stop fetching within `FETCHES_END` of
-        // its beginning. So a fetch shows that another replica works only if it came later than
-        // that, and at most twice `FETCHES_END` ago. `since` is the earliest time that counts.
-        let recently = self.lasted.saturating_sub(FETCHES_END).min(FETCHES_END * 2);
-        let since = spec.clock.monotonic() - recently.as_millis() as Millis;
+        let since = self.fetches_count_from(spec.clock.monotonic());
         match decide(facts, || replica.hears_others(since)) {
             // Report once for each partition epoch. A report that could not be queued is repeated.
-            Some(Step::Yield) if self.reported_in != Some(partition.partition_epoch) => {
+            Some(Step::Yield)
+                if self.reported_partition_epoch != Some(partition.partition_epoch) =>
+            {
                 let has_begun_to_yield = replica.set_yielding(true);
                 if has_begun_to_yield {
                     tracing::warn!(partition = %replica.name, cause = obstacle.text(), "the replica cannot serve, and leaves the leadership to others");
                 }
                 if reporter(spec).report(replica, Occasion::Resignation) {
-                    self.reported_in = Some(partition.partition_epoch);
+                    self.reported_partition_epoch = Some(partition.partition_epoch);
                 }
             }
-            Some(Step::Back) => step_back(spec, replica),
+            Some(Step::ServeAgain) => serve_again(spec, replica),
             Some(Step::Yield) | None => {}
         }
 
         if facts.role == Role::Leaderless {
-            // Restart the obstacle's clock. After the election, the delays in `decide` then let the
-            // followers yield before the leader again.
+            // After the next election, the followers should yield before their leader does. `decide`
+            // orders them by how long the obstacle has lasted, so begin to count anew.
             *self = Self::default();
         }
     }
 }
 
 /// Lets a replica that yields serve again.
-fn step_back(spec: &DiskWatchSpec, replica: &Replica) {
+fn serve_again(spec: &DiskWatchSpec, replica: &Replica) {
     if replica.set_yielding(false) {
         reporter(spec).report(replica, Occasion::Return);
     }

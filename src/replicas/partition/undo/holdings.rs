@@ -32,7 +32,7 @@ const SERIES_MAX: usize = 8;
 const RECENT_MAX: usize = 256;
 
 /// Lists what this broker can undo: the destructive changes in the metadata, and the folders with
-/// kept records on its disks. The undo window begins at `since`.
+/// kept records on its disks. The undo window begins at `window_start`.
 ///
 /// If `traced` names a topic, the result also has the places where its deleted records may still
 /// be.
@@ -40,14 +40,16 @@ pub async fn holdings(
     (table, logs): (&Arc<PartitionTable>, &Arc<LogManager>),
     image: &Arc<Image>,
     traced: Option<&str>,
-    since: Millis,
+    window_start: Millis,
 ) -> Holdings {
-    let acts = undo::acts(image, "").map(|(key, act)| (key.clone(), act)).collect();
-    // `notes_from` is the time from which on no note of a coordinator is known to be missing.
+    let all_kinds = "";
+    let acts = undo::acts(image, all_kinds).map(|(key, act)| (key.clone(), act)).collect();
+    // The coordinators' notes are complete from the time `notes_from` on.
     let mut holdings = Holdings { acts, notes_from: table.notes_from(), ..Holdings::default() };
-    let undo_from = table.undo_from.load(Ordering::Relaxed);
+    let switched_on_at = table.undo_from.load(Ordering::Relaxed);
     for log_dir in 0..logs.devices().len() {
-        match read_log_dir(table, logs, image, log_dir, traced, since, undo_from).await {
+        match read_log_dir(table, logs, image, log_dir, traced, window_start, switched_on_at).await
+        {
             Some(contents) if logs.is_working(log_dir) => {
                 for held in contents.held {
                     add_folder(&mut holdings, held);
@@ -62,7 +64,7 @@ pub async fn holdings(
     }
 
     // The entries and notes that this broker cannot read.
-    holdings.unreadable = unreadable(table, logs, since);
+    holdings.unreadable = unreadable(table, logs, window_start);
     // A coordinator's note that cannot be read is as good as missing, so the notes count as
     // complete only after its time.
     for kept in &logs.kept() {
@@ -71,21 +73,28 @@ pub async fn holdings(
         }
     }
 
-    // For the traced topic, add each log's start, and whether the object store has any records.
-    for replica in table.filtered(|replica| Some(&*replica.name.topic) == traced) {
+    if let Some(topic) = traced {
+        trace_topic(table, image, topic, &mut holdings).await;
+    }
+    holdings.topics = topics(image, &holdings.held, traced);
+    holdings
+}
+
+/// Adds to `holdings` where each log of `topic` starts, and whether the object store has any of its
+/// records.
+async fn trace_topic(table: &PartitionTable, image: &Image, topic: &str, holdings: &mut Holdings) {
+    for replica in table.filtered(|replica| &*replica.name.topic == topic) {
         holdings.starts.push((
             replica.id.topic_id,
             replica.id.partition,
             replica.shared_view().log_start_offset(),
         ));
     }
-    if let Some((tier, topic)) = table.tier().zip(traced) {
+    if let Some(tier) = table.tier() {
         let is_known = image.topics.by_name(topic).is_some()
             || holdings.acts.values().any(|act| deletes_topic(act, topic));
         holdings.in_store = purge::in_store(tier, topic, is_known).await;
     }
-    holdings.topics = topics(image, &holdings.held, traced);
-    holdings
 }
 
 fn deletes_topic(act: &DestructiveChange, topic: &str) -> bool {
@@ -99,26 +108,16 @@ struct DirContents {
     traces: Vec<String>,
 }
 
-/// Reads the folders of one log directory, and finds the replicas there that may lack a note.
-/// Returns `None` if its disk fails or is stuck.
-///
-/// `traced` is the topic whose deleted records are searched for, if any. The undo window begins at
-/// `since`, and undo was switched on at `undo_from`.
-async fn read_log_dir(
+/// Returns the online replicas in `log_dir` that have folders, or none if the disk is stuck.
+async fn replicas_with_folders(
     table: &PartitionTable,
     logs: &Arc<LogManager>,
-    image: &Arc<Image>,
     log_dir: usize,
-    traced: Option<&str>,
-    since: Millis,
-    undo_from: Millis,
-) -> Option<DirContents> {
-    let device = &logs.devices()[log_dir];
-    // Find the replicas that have folders, so that only their logs must be opened.
+) -> Vec<Arc<Replica>> {
     let mut replicas =
         table.filtered(|replica| replica.log_dir() == log_dir && !replica.is_offline());
     let manager = logs.clone();
-    let searching = device.run(move || {
+    let searching = logs.devices()[log_dir].run(move || {
         replicas.retain(|replica| {
             manager
                 .path_of(log_dir, &replica.name)
@@ -127,8 +126,26 @@ async fn read_log_dir(
         });
         replicas
     });
-    let with_folders = searching.await.unwrap_or_default();
+    searching.await.unwrap_or_default()
+}
 
+/// Reads the folders of one log directory, and finds the replicas there that may lack a note, for
+/// example because they are new on this disk. Returns `None` if the disk fails or is stuck.
+///
+/// `traced` is the topic whose deleted records are searched for, if any. `window_start` and
+/// `switched_on_at` are the times at which the undo window begins, and at which undo was enabled.
+async fn read_log_dir(
+    table: &PartitionTable,
+    logs: &Arc<LogManager>,
+    image: &Arc<Image>,
+    log_dir: usize,
+    traced: Option<&str>,
+    window_start: Millis,
+    switched_on_at: Millis,
+) -> Option<DirContents> {
+    let device = &logs.devices()[log_dir];
+    // Only the logs with folders, and those of the traced topic, must be opened.
+    let with_folders = replicas_with_folders(table, logs, log_dir).await;
     let traced_replicas = table
         .filtered(|replica| replica.log_dir() == log_dir && Some(&*replica.name.topic) == traced);
     for replica in with_folders.iter().chain(&traced_replicas) {
@@ -144,12 +161,12 @@ async fn read_log_dir(
     let read = device.run(move || {
         let traces =
             topic.map(|topic| purge::find_traces(&logs, log_dir, &topic, &traced_replicas));
-        let mut held = read_orphan_folders(&logs, log_dir, &image, since)?;
+        let mut held = read_orphan_folders(&logs, log_dir, &image, window_start)?;
         held.extend(read_replica_folders(&logs, log_dir, &with_folders, &image)?);
         // While deletions are paused, notes stay beyond the window. So look for missing notes as
         // far back as the oldest note that exists.
-        let oldest = held.iter().map(|held| held.note.since).fold(since, Millis::min);
-        let unnoted = unnoted::find(&logs, &image, &all_replicas, oldest, undo_from);
+        let oldest = held.iter().map(|held| held.note.since).fold(window_start, Millis::min);
+        let unnoted = unnoted::find(&logs, &image, &all_replicas, oldest, switched_on_at);
         let traces = traces.transpose()?.unwrap_or_default();
         Ok::<_, io::Error>(DirContents { held, unnoted, traces })
     });
@@ -178,39 +195,41 @@ fn topics(image: &Image, held: &[UndoFolder], traced: Option<&str>) -> Vec<Topic
 /// Adds a folder to `holdings`. Notes on transactions go into a list of their own, because the
 /// tools of 0.2.0 cannot read a list of folders that has them.
 fn add_folder(holdings: &mut Holdings, held: UndoFolder) {
-    let UndoManifest { topic, since, cause, kept_from, .. } = &held.note;
+    let UndoManifest { topic, since: window_start, cause, kept_from, .. } = &held.note;
     if is_internal_topic(topic) {
         holdings.notes_from = holdings.notes_from.max(*kept_from);
     }
     match cause {
         Cause::Transactions(outcomes) => {
-            holdings.outcomes.extend(outcomes.iter().map(|outcome| (*since, *outcome)))
+            holdings.outcomes.extend(outcomes.iter().map(|outcome| (*window_start, *outcome)))
         }
         _ => holdings.held.push(held),
     }
 }
 
-/// Reads the folders that belong to no replica: the logs of deleted topics, and the notes of
-/// replicas that have left this disk or are strays.
+/// Reads the folders that belong to no replica ("orphans"): the logs of deleted topics, and the
+/// notes from `window_start` on in stray directories. `unreadable` reports the notes that are damaged.
 fn read_orphan_folders(
     logs: &LogManager,
     log_dir: usize,
     image: &Image,
-    since: Millis,
+    window_start: Millis,
 ) -> io::Result<Vec<UndoFolder>> {
     let disk = &**logs.files();
     let mut notes = Vec::new();
     // The logs of deleted topics have their note in their own directory.
-    for kept in logs.review_deleted(log_dir).into_iter().filter(|kept| !kept.is_unreadable) {
-        notes.extend(files::read_note(disk, &kept.path)?.map(|note| (kept.path, note)));
+    for deleted_log in logs.review_deleted(log_dir).into_iter().filter(|log| !log.is_unreadable) {
+        notes.extend(
+            files::read_note(disk, &deleted_log.path)?.map(|note| (deleted_log.path, note)),
+        );
     }
 
     // A stray is a partition's directory that no replica uses. It may still have folders with
-    // notes.
+    // notes. `confirm_kept` checks that no operator has removed it since it was listed.
     for stray in &logs.kept() {
         if stray.log_dir == log_dir && stray.kind == Kind::Stray && logs.confirm_kept(stray) {
             for folder in files::folders(disk, &stray.path)? {
-                if folder.since >= since
+                if folder.since >= window_start
                     && let Some(note) = folder.note
                 {
                     notes.push((stray.path.clone(), note));
@@ -225,31 +244,42 @@ fn read_orphan_folders(
         .collect())
 }
 
-/// Describes the folder of `note`, which lies in the directory `dir` that no replica uses. Only a
-/// whole log can be restored from there, so the records of other notes count as given up. Returns
-/// `None` if their partition is unknown.
+/// Describes the folder of `note`, which lies in a directory `dir` that no replica uses.
+///
+/// The note has the offsets that were deleted. In the result, it is narrowed to those that can still
+/// be restored, and `given_up` counts the offsets before them that cannot. Returns `None` for deleted
+/// records of a partition that the metadata does not have.
 fn describe_orphan(
     logs: &LogManager,
     image: &Image,
     dir: &Path,
     mut note: UndoManifest,
 ) -> Option<UndoFolder> {
-    let first = note.start;
+    let deleted_from = note.start;
     let (epoch, is_complete) = match note.cause {
+        // The log of a deleted topic can be restored, except for the segments before `kept_from`,
+        // which were removed when the disk needed room.
         Cause::Topic(Whole { epoch, is_complete, .. }) => {
-            note.start = note.kept_from.map_or(first, |from| from.max(first));
+            note.start =
+                note.kept_from.map_or(deleted_from, |kept_from| kept_from.max(deleted_from));
             (epoch, is_complete)
         }
+        // Records that DeleteRecords or a new retention has removed from a log can be restored only
+        // from a replica in use. So the restorable range is empty, and lies at the deletion's end.
         Cause::Records(_) | Cause::Limits(_) => {
-            let id = partition_metadata::read(&**logs.files(), dir).ok()??;
-            // A stray's note of a changed limit does not say how far that has come.
-            note.end = if note.end == Offset::MAX { first } else { note.end.max(first) };
-            note.start = note.end;
-            (Some(image.topics.partition_by_id(id, note.partition)?.leader_epoch), false)
+            let topic_id = partition_metadata::read(&**logs.files(), dir).ok()??;
+            let partition = image.topics.partition_by_id(topic_id, note.partition)?;
+            // A new retention goes on deleting, so its note has no end. Count no offsets then.
+            let is_open_ended = note.end == Offset::MAX;
+            let deleted_to = if is_open_ended { deleted_from } else { note.end.max(deleted_from) };
+            note.start = deleted_to;
+            note.end = deleted_to;
+            (Some(partition.leader_epoch), false)
         }
+        // A coordinator's note has no records.
         Cause::Offsets(_) | Cause::Transactions(_) => (None, false),
     };
-    let given_up = note.start - first;
+    let given_up = note.start - deleted_from;
     Some(UndoFolder { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to: None })
 }
 
@@ -278,33 +308,66 @@ fn read_replica_folders(
         logs.note_folders(log_dir, &replica.name);
 
         for (index, folder) in folders.iter().enumerate() {
-            let Some(original) = &folder.note else { continue };
-            let mut note = original.clone();
-            let mut taken_to = None;
-            // The note has the offsets that were deleted. Narrow them to those that are still on
-            // the disk without a gap. A coordinator's note has no records.
-            if !is_internal_topic(&note.topic) {
-                let front =
-                    DeletedPrefix::find(disk, &dir, &folders[index..], view.log_start_offset())?;
-                note.start = front.offsets.start;
-                note.end = front.offsets.end;
-                // Where the deleted records end, if the restorable ones end before that.
-                taken_to = (front.taken_to > note.end).then_some(front.taken_to);
-            }
+            let Some(mut note) = folder.note.clone() else { continue };
+            let deleted_from = note.start;
+            // A coordinator's note has no records.
+            let is_coordinator_note = is_internal_topic(&note.topic);
+            let taken_to = if is_coordinator_note {
+                None
+            } else {
+                narrow_to_restorable(
+                    logs,
+                    &dir,
+                    &folders[index..],
+                    view.log_start_offset(),
+                    &mut note,
+                )?
+            };
 
             // The number of offsets that can no longer be restored, as when the disk needed the
             // room.
-            let given_up = (note.start - original.start).max(0);
+            let given_up = (note.start - deleted_from).max(0);
             let epoch = Some(partition.leader_epoch);
             // Whether this replica has all committed records, according to the metadata.
             let is_complete = replica.history().is_complete;
-            if note.start < note.end || given_up > 0 || is_internal_topic(&note.topic) {
+            if note.start < note.end || given_up > 0 || is_coordinator_note {
                 let replicas = partition.replicas.clone();
                 held.push(UndoFolder { note, epoch, is_complete, replicas, given_up, taken_to });
             }
         }
     }
     Ok(held)
+}
+
+/// Narrows the deleted offsets of `note` to those that are still on the disk without a gap. If that
+/// leaves out the last deleted records, returns the offset after them.
+///
+/// `folders` are the note's folder and all later ones, since those may have some of its segments.
+fn narrow_to_restorable(
+    logs: &LogManager,
+    dir: &Path,
+    folders: &[Folder],
+    log_start: Offset,
+    note: &mut UndoManifest,
+) -> io::Result<Option<Offset>> {
+    let deleted = DeletedPrefix::find(&**logs.files(), dir, folders, log_start)?;
+    note.start = deleted.offsets.start;
+    note.end = deleted.offsets.end;
+    Ok((deleted.taken_to > note.end).then_some(deleted.taken_to))
+}
+
+/// Returns the folder to remove if `cause` would make a series too long.
+///
+/// A series is the notes on the same group and partitions, as from an application that keeps
+/// seeking. It must not crowd out all other notes. It is thinned out in the middle: its first notes
+/// have the state before the series, and its last ones the state before a fresh mistake.
+fn surplus_in_series(recent: &[Folder], cause: &Cause) -> Option<PathBuf> {
+    let is_in_series =
+        |note: &UndoManifest| series(cause).is_some() && series(&note.cause) == series(cause);
+    let members = Vec::from_iter(
+        recent.iter().filter(|folder| folder.note.as_ref().is_some_and(is_in_series)),
+    );
+    (members.len() >= SERIES_MAX).then(|| members[SERIES_MAX / 2].path.clone())
 }
 
 /// Returns the group and the partitions of a note that may belong to a series of similar notes. An
@@ -337,13 +400,16 @@ pub(in crate::partition) fn note_loss(
 }
 
 /// Writes a coordinator's note into the directory of its partition, and removes an older note if
-/// there are too many. Notes before `kept_from` are known to be missing. Waits for the disk.
+/// there are too many. Waits for the disk.
+///
+/// Each note also stores the time from which the partition's notes are complete. The caller passes
+/// such a time as `complete_from` if it has failed to write an earlier note.
 pub fn keep_note(
     logs: &LogManager,
     replica: &Replica,
     cause: Cause,
     now: Millis,
-    mut kept_from: Option<Millis>,
+    mut complete_from: Option<Millis>,
 ) -> io::Result<()> {
     let disk = &**logs.files();
     let dir = logs.path_of(replica.log_dir(), &replica.name)?;
@@ -352,27 +418,19 @@ pub fn keep_note(
     let mut recent =
         Vec::from_iter(paths[paths.len().saturating_sub(RECENT_MAX)..].iter().filter_map(read));
 
-    // A series is the notes on the same group and partitions, as from an application that keeps
-    // seeking. It must not crowd out all other notes.
-    let is_alike =
-        |note: &UndoManifest| series(&cause).is_some() && series(&note.cause) == series(&cause);
-    let alike =
-        Vec::from_iter(recent.iter().filter(|folder| folder.note.as_ref().is_some_and(is_alike)));
-    let mut to_remove = None;
-    if alike.len() >= SERIES_MAX {
-        // Thin a series out in the middle. Its first notes have the state before the series, and
-        // its last ones the state before a fresh mistake.
-        to_remove = Some(alike[SERIES_MAX / 2].path.clone());
-    } else if paths.len() >= NOTES_MAX {
-        // Drop the oldest note, and record that the notes are complete only after its time.
+    let mut to_remove = surplus_in_series(&recent, &cause);
+    if to_remove.is_none() && paths.len() >= NOTES_MAX {
+        // Drop the oldest note. The notes are then complete only after its time.
         to_remove = paths.first().cloned();
-        kept_from = kept_from.max(paths.first().and_then(read).map(|oldest| oldest.since + 1));
+        let after_oldest = paths.first().and_then(read).map(|oldest| oldest.since + 1);
+        complete_from = complete_from.max(after_oldest);
     }
-    // Each note carries on the time from which the notes are complete.
-    kept_from = kept_from.max(recent.iter().filter_map(Folder::kept_from).max());
+    // The latest of all such times counts. (`None` is less than any time.)
+    let kept_from = complete_from.max(recent.iter().filter_map(Folder::kept_from).max());
 
     let topic = replica.name.topic.clone();
     let partition = replica.name.partition;
+    // A coordinator's note has no records, so its range of offsets is empty.
     let note = UndoManifest { topic, partition, since: now, start: 0, end: 0, cause, kept_from };
     files::add_folder(disk, &dir, &mut recent, note)?;
     if let Some(folder) = to_remove {

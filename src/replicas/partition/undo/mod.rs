@@ -10,8 +10,8 @@ mod unnoted;
 mod unreadable;
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -37,7 +37,7 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::Error;
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, TopicPartition};
-use vltava_protocol::undo::{Change, Limits, UndoManifest, Whole};
+use vltava_protocol::undo::{Change, Limits, Source, UndoManifest, Whole};
 use vltava_runtime::task;
 
 /// A `file.delete.delay.ms` up to this only lets readers finish, and need not survive a restart.
@@ -48,6 +48,48 @@ const TRANSIENT_SUFFIX: &str = "-repartition";
 /// A change of a retention or a policy, with its key and its time.
 pub(super) type Limit = (String, Millis, Limits);
 
+/// Returns all changes of a retention or a policy that the metadata has, the oldest first.
+fn read_limits(image: &Image) -> Vec<Limit> {
+    let mut changes: Vec<_> = undo::acts(image, "limits")
+        .filter_map(|(key, act)| match act.change {
+            Change::Limits(limits) => Some((key.clone(), act.time, limits)),
+            _ => None,
+        })
+        .collect();
+    changes.extend(unreadable::limits(image));
+    changes.sort_by_key(|(_, time, _)| *time);
+    changes
+}
+
+/// Returns the changes whose key is in only one of the two lists.
+fn symmetric_difference(old: &[Limit], new: &[Limit]) -> Vec<Limits> {
+    let mut unpaired = BTreeMap::new();
+    for (key, _, change) in old.iter().chain(new) {
+        if unpaired.remove(key).is_none() {
+            unpaired.insert(key, change);
+        }
+    }
+    unpaired.into_values().cloned().collect()
+}
+
+/// Whether the cleanup policy that `change` has replaced included compaction.
+fn was_compacted_before(change: &Limits) -> bool {
+    change
+        .values
+        .iter()
+        .filter(|(setting, _)| setting.ends_with("policy"))
+        .filter_map(|(_, (value_before, _))| value_before.as_ref())
+        .any(|policy| policy.contains("compact"))
+}
+
+/// Whether a directory does not exist. Any other failure to list it is an error.
+fn is_missing(logs: &LogManager, dir: &Path) -> io::Result<bool> {
+    match logs.files().list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
+        listed => listed.map(|_| false),
+    }
+}
+
 impl PartitionManager {
     pub(super) fn undo(&self) -> Undo {
         let logs = self.spec.logs.clone();
@@ -56,22 +98,24 @@ impl PartitionManager {
         Undo { logs, table, config, clock: self.spec.clock.clone() }
     }
 
-    /// Updates the list of "limits": the changes of a retention or a cleanup policy that can still
-    /// be undone, so that the records which they delete must be kept. Returns the changes that have
-    /// entered or left the list.
-    pub(super) fn update_limits(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
+    /// Brings the state of `vltava undo` up to date with new metadata and settings.
+    ///
+    /// Its main part is the list of "limits": the changes of a retention or a cleanup policy that can
+    /// still be undone, so that the records which they delete must be kept. Returns the changes that
+    /// have entered or left that list.
+    pub(super) fn update_undo_state(&mut self, before: &Image, image: &Image) -> Vec<Limits> {
         let window_ms = self.spec.config.load().undo_window_ms();
+        let window_before_ms = self.config.undo_window_ms();
         // `None` while deletions are paused. No change leaves the window then.
-        let now = self.spec.table.deletions().expiry_time(&self.spec.clock);
+        let expiry_time = self.spec.table.deletions().expiry_time(&self.spec.clock);
         let is_in_window = |time: Millis| {
-            window_ms > 0 && now.is_none_or(|now| now.saturating_sub(time) <= window_ms)
+            window_ms > 0 && expiry_time.is_none_or(|now| now.saturating_sub(time) <= window_ms)
         };
 
         // Keep track of the metadata entries that a later release has written, and that this
         // release cannot read.
         unreadable::follow(&self.spec.table, before, image);
-        // `self.config` is still the previous configuration.
-        let was_switched_on = window_ms > 0 && self.config.undo_window_ms() == 0;
+        let was_switched_on = window_ms > 0 && window_before_ms == 0;
         // The existing replicas have kept nothing before this moment.
         if was_switched_on && !self.spec.table.is_empty() {
             self.spec.table.undo_from.store(self.spec.clock.now(), Ordering::Relaxed);
@@ -79,30 +123,12 @@ impl PartitionManager {
 
         // Read the list anew if the metadata has changed. A longer window also lets earlier changes
         // count again.
-        let mut current = self.limits.clone();
-        if window_ms > self.config.undo_window_ms()
-            || image.configs.differing_copies(&before.configs).any(|key| key.starts_with(UNDO))
-        {
-            current = undo::acts(image, "limits")
-                .filter_map(|(key, act)| match act.change {
-                    Change::Limits(limits) => Some((key.clone(), act.time, limits)),
-                    _ => None,
-                })
-                .collect();
-            current.extend(unreadable::limits(image));
-            current.sort_by_key(|(_, time, _)| *time);
-        }
+        let must_reread = window_ms > window_before_ms
+            || image.configs.differing_copies(&before.configs).any(|key| key.starts_with(UNDO));
+        let mut current = if must_reread { read_limits(image) } else { self.limits.clone() };
         current.retain(|(_, time, _)| is_in_window(*time));
 
-        // Find the changes that are in only one of the old and the new list: a key that comes a
-        // second time is removed again.
-        let mut changed = BTreeMap::new();
-        for (key, _, limits) in self.limits.iter().chain(&current) {
-            if changed.remove(key).is_none() {
-                changed.insert(key, limits);
-            }
-        }
-        let changed = changed.into_values().cloned().collect();
+        let changed = symmetric_difference(&self.limits, &current);
         self.limits = current;
         changed
     }
@@ -127,22 +153,17 @@ impl PartitionManager {
         // such transactions have ended, the log tolerates gaps in the sequence numbers.
         settings.gaps_until = self.reused_names.gaps_until(topic);
 
-        // Name the newest change of retention or policy that applies to the topic. The list is
-        // sorted by time, so the last match wins.
-        for (key, time, limits) in &self.limits {
-            let changed = undo::applying(limits, image, topic, &node);
-            if changed.is_empty() {
+        // The logs label what they keep with the newest change of retention or policy that applies
+        // to the topic. The list is sorted by time, so the last match wins.
+        for (change_id, time, change) in &self.limits {
+            let changed_settings = undo::applying(change, image, topic, &node);
+            if changed_settings.is_empty() {
                 continue;
             }
             // If the change has switched compaction on, what the cleaner removes must be kept too.
-            let was_compacted = limits
-                .values
-                .iter()
-                .filter(|(key, _)| key.ends_with("policy"))
-                .filter_map(|(_, (value_before, _))| value_before.as_ref())
-                .any(|policy| policy.contains("compact"));
-            settings.keeps_compacted |= changed.contains(&"cleanup.policy") && !was_compacted;
-            settings.limits = Some((key.clone(), *time));
+            settings.keeps_compacted |=
+                changed_settings.contains(&"cleanup.policy") && !was_compacted_before(change);
+            settings.limits = Some((change_id.clone(), *time));
         }
         Some(settings)
     }
@@ -174,37 +195,29 @@ impl Undo {
         // long if it exceeds a minute, or the broker's default.
         let must_stay = may_return
             || delay_ms > SHORT_DELAY_MS.min(self.config.load().log_segment_delete_delay_ms());
-        // Whether this replica has all committed records, according to the metadata.
-        let is_complete = replica.history().is_complete;
-        // The last epoch of a log that may be restored is found later, when the log is checked.
-        // `None` asks for that check.
+        // `None` asks a later check of the log to find its last epoch. Only a log that may be
+        // restored needs that check, so any other gets the dummy epoch -1.
         let epoch = if may_return { None } else { Some(NONE) };
-        // `Whole` is the note's description of a log that is kept as a whole.
-        let whole = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
+        let is_complete = replica.history().is_complete;
+        let description = Whole { topic_id, epoch, is_complete, delay_ms, ..Whole::default() };
         let now = self.table.deletions().stamp(&self.clock);
 
-        let note = move |log: &mut Log| {
-            // A test can make the node pause or panic here.
-            #[cfg(debug_assertions)]
-            vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
-            let partition = log.topic_partition();
-            let records = log.log_end_offset() - log.log_start_offset();
-            if records > 0 {
-                tracing::info!(%partition, records, can_be_undone = may_return, "deleting the records of a deleted topic");
-            }
-            if must_stay && let Err(error) = log.note_deletion(whole, now) {
+        if !must_stay {
+            // An error means that the log does not open, so there are no records to count.
+            let _ = replica.with_log(move |log| log_deletion(log, may_return)).await;
+            return;
+        }
+
+        // Writing the note waits for the disk, which the partition's thread must not.
+        let writing = replica.with_log_blocking(move |log| {
+            log_deletion(log, may_return);
+            if let Err(error) = log.note_deletion(description, now) {
+                let partition = log.topic_partition();
                 tracing::warn!(%partition, %error, "cannot keep the records of a deleted topic on this replica: `vltava undo` \
                      cannot restore them from here");
             }
-        };
-
-        // Writing the note waits for the disk, which the partition's thread must not.
-        let noted = if must_stay {
-            replica.with_log_blocking(note).await
-        } else {
-            replica.with_log(note).await
-        };
-        if must_stay && let Err(code) = noted {
+        });
+        if let Err(code) = writing.await {
             tracing::warn!(partition = %replica.name, %code, "cannot keep the records of a deleted topic on this replica: `vltava undo` \
                  cannot restore them from here");
         }
@@ -252,7 +265,7 @@ impl Undo {
 
     /// Retires the directory of another topic that has a replica's name. If the names only match
     /// because the volume ignores case, the replica goes offline instead. Waits for the disk.
-    pub(super) fn make_way(&self, replica: &Replica) -> Result<(), Error> {
+    pub(super) fn retire_namesake(&self, replica: &Replica) -> Result<(), Error> {
         let checked = self.logs.check_own_name(replica.log_dir(), &replica.name);
         if matches!(checked, Err(Error::Config(_))) {
             replica.set_offline(Cause::NameTaken);
@@ -264,7 +277,7 @@ impl Undo {
 
     /// The kept log of a deleted topic with which a new replica of the restored topic begins, if
     /// any.
-    pub(super) fn whole_for(&self, replica: &Replica) -> Option<Kept> {
+    pub(super) fn deleted_log_for(&self, replica: &Replica) -> Option<Kept> {
         let source = undo::source(&self.table.image.load(), replica.id.topic_id)
             .filter(|source| source.since.is_none())?;
         self.logs.find_deleted_log(
@@ -282,7 +295,7 @@ impl Undo {
         {
             let dir = self.logs.path_of(replica.log_dir(), &replica.name)?;
             if partition_metadata::read(&**self.logs.files(), &dir)? != Some(id) {
-                replica.history.lock().lacks_kept = true;
+                replica.history.lock().lacks_restored_records = true;
                 let why = "begins with kept records that only a later release can find";
                 return Err(Error::Corrupt(format!("{} {why}", replica.name)));
             }
@@ -290,12 +303,12 @@ impl Undo {
         Ok(())
     }
 
-    /// Gives a replica of a restored topic its kept records before its log is opened. Waits for the
-    /// disk.
+    /// If `vltava undo` has created the replica's topic to restore deleted records, moves these
+    /// records into the replica's directory. Called before the log is opened. Waits for the disk.
     ///
-    /// Returns the note of these records and the description of their log, as long as
-    /// [`LogManager::finish_restored`] has not run on it. Returns `None` otherwise, and for a topic
-    /// that was not restored. Fails if the replica would lead, and its kept records are gone.
+    /// A result of `Some` means that the restore is unfinished: the caller must open the log, and
+    /// pass the result to [`LogManager::finish_restored`]. Fails if the replica would lead, and its
+    /// kept records are gone.
     pub(super) fn restore(
         &self,
         replica: &Replica,
@@ -313,51 +326,31 @@ impl Undo {
         };
         if logs.belongs_to_other_topic(log_dir, name, id) {
             // Rename the directory of the other topic, which has this replica's name.
-            self.make_way(replica)?;
+            self.retire_namesake(replica)?;
         }
 
-        // Find out whether this replica is the topic's first leader. Normally that is the only one
-        // in sync (`is_complete`) before its log exists. After a crash of this broker it is no
-        // longer in sync. It is then the first replica of a partition without a leader, whose
-        // leader epoch is at most one past that of the restoration (`is_new`).
+        // The topic's first leader is normally the only replica in sync before its log exists. If
+        // its broker has crashed, it has left the in-sync set, which has raised the leader epoch by
+        // one. It is then the first replica of a partition without a leader.
         let history = replica.history();
-        let is_new = replica.leader_epoch() - 1 <= source.epoch;
-        let leads = history.is_complete || (history.is_first_of_leaderless && is_new);
+        let is_just_restored = replica.leader_epoch() - 1 <= source.epoch;
+        let is_first_leader =
+            history.is_complete || (history.is_first_of_leaderless && is_just_restored);
         replica.history.lock().restored_in = Some(source.epoch);
 
         let dir = logs.path_of(log_dir, name)?;
-        let is_missing = || match logs.files().list(&dir) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
-            listed => listed.map(|_| false),
-        };
-        // `takes_stray` means that the manager allows this replica to adopt an old log.
-        if replica.takes_stray.load(Ordering::Acquire) && is_missing()? {
-            // The records come from the kept log of a deleted topic, or from the deleted start of a
-            // live one.
-            let live_source = self
-                .table
-                .find(&TopicPartition::new(&source.topic, name.partition))
-                .filter(|other| leads && other.id.topic_id == source.topic_id);
-            if let Some(kept) = self.whole_for(replica).filter(|kept| kept.log_dir == log_dir) {
-                logs.restore_whole(&kept, name, id, leads)?;
-            } else if let Some((since, from)) = source.since.zip(live_source) {
-                let offsets = from.open_view().map(|view| view.offsets());
-                logs.restore_deleted_prefix(
-                    (from.log_dir(), &from.name, offsets),
-                    since,
-                    (log_dir, name),
-                    id,
-                )?;
-            }
+        if replica.may_adopt_old_log.load(Ordering::Acquire) && is_missing(logs, &dir)? {
+            self.move_kept_records(replica, log_dir, &source, is_first_leader)?;
         }
 
         // A leader without the records would make the other replicas truncate their copies, so it
         // must not start. The exception is the only replica of a partition in a later leader epoch,
         // which an operator may have emptied on purpose.
-        let needs_records =
-            leads && source.end(name.partition) > 0 && (is_new || !replica.is_alone());
-        if needs_records && logs.find_stray(name, id).is_none() && is_missing()? {
-            replica.history.lock().lacks_kept = true;
+        let needs_records = is_first_leader
+            && source.end(name.partition) > 0
+            && (is_just_restored || !replica.is_alone());
+        if needs_records && logs.find_stray(name, id).is_none() && is_missing(logs, &dir)? {
+            replica.history.lock().lacks_restored_records = true;
             return Err(Error::Corrupt(format!(
                 "{name} belongs to a restored topic, but the records that were kept for it \
                  are no longer on this broker"
@@ -365,10 +358,59 @@ impl Undo {
         }
         Ok(logs.before_restored(log_dir, name)?)
     }
+
+    /// Creates the directory of a restored topic's replica in `log_dir`, from the records that this
+    /// broker has kept for it, if any.
+    fn move_kept_records(
+        &self,
+        replica: &Replica,
+        log_dir: usize,
+        source: &Source,
+        is_first_leader: bool,
+    ) -> Result<(), Error> {
+        let name = &replica.name;
+        let id = replica.id.topic_id;
+        let live_source = self
+            .table
+            .find(&TopicPartition::new(&source.topic, name.partition))
+            .filter(|other| is_first_leader && other.id.topic_id == source.topic_id);
+
+        if let Some(deleted_log) =
+            self.deleted_log_for(replica).filter(|kept| kept.log_dir == log_dir)
+        {
+            // The source topic was deleted, and its whole log was kept.
+            self.logs.restore_whole(&deleted_log, name, id, is_first_leader)?;
+        } else if let Some(deleted_at) = source.since
+            && let Some(from) = live_source
+        {
+            // The source topic still exists, and has lost its oldest records. Only the leader takes
+            // them, and the followers fetch them.
+            let offsets = from.open_view().map(|view| view.offsets());
+            self.logs.restore_deleted_prefix(
+                (from.log_dir(), &from.name, offsets),
+                deleted_at,
+                (log_dir, name),
+                id,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Tells the operator how many records of a deleted topic a log has, if any.
+fn log_deletion(log: &Log, can_be_undone: bool) {
+    // A test can make the node pause or panic here.
+    #[cfg(debug_assertions)]
+    vltava_runtime::faults::pass("keep", &log.topic_partition().topic);
+    let partition = log.topic_partition();
+    let records = log.log_end_offset() - log.log_start_offset();
+    if records > 0 {
+        tracing::info!(%partition, records, can_be_undone, "deleting the records of a deleted topic");
+    }
 }
 
 /// Whether the directory of a replica may have the only notes of offsets that groups have lost.
-pub(super) fn has_notes(config: &Config, replica: &Replica) -> bool {
+pub(super) fn may_have_notes(config: &Config, replica: &Replica) -> bool {
     replica.name.topic == OFFSETS_TOPIC && config.undo_window_ms() > 0
 }
 

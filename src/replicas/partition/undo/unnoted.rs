@@ -1,6 +1,6 @@
 //! `vltava undo` finds deleted records by the *notes* that brokers write beside them. This file
-//! finds the replicas that may have lost a note, so that a missing folder does not prove that no
-//! records of their partition were deleted.
+//! finds the replicas that may have lost a note. Records of their partitions may have been deleted
+//! although no folder shows it.
 //!
 //! Only the leader notes a DeleteRecords. If its disk is lost, the only signs are a new replica, or one too few.
 
@@ -15,14 +15,17 @@ use vltava_metadata::{Image, undo};
 use vltava_protocol::types::Millis;
 use vltava_protocol::undo::Unnoted;
 
-/// Returns those of `replicas` that may lack a note from after `since`, each with the time before
-/// which its notes may be missing. Undo was off before `undo_from`. Waits for the disk.
+/// The time from which a replica's notes are complete, if any of them may be missing.
+const NEVER: Millis = Millis::MAX;
+
+/// Returns those of `replicas` whose notes do not cover the whole undo window, which begins at
+/// `window_start`. No notes were written before undo was `switched_on_at`. Waits for the disk.
 pub(super) fn find(
     logs: &LogManager,
     image: &Image,
     replicas: &[Arc<Replica>],
-    since: Millis,
-    undo_from: Millis,
+    window_start: Millis,
+    switched_on_at: Millis,
 ) -> Vec<Unnoted> {
     let mut factor_by_topic = BTreeMap::new();
     let mut unnoted = Vec::new();
@@ -48,19 +51,19 @@ pub(super) fn find(
         let lacks_replica = registered
             < *factor_by_topic.entry(topic.id).or_insert_with(|| replication_factor(topic));
 
-        // The time before which notes may be missing. `Millis::MAX` means that any may be.
+        // Find the time from which this replica's notes are complete.
         let noted =
             logs.path_of(replica.log_dir(), name).and_then(|dir| noted_from(&**logs.files(), &dir));
-        let before = match noted {
-            Ok(time) if !lacks_replica && !replica.is_offline() => time.max(undo_from),
-            _ => Millis::MAX,
+        let complete_from = match noted {
+            Ok(time) if !lacks_replica && !replica.is_offline() => time.max(switched_on_at),
+            _ => NEVER,
         };
-        if before > since {
+        if complete_from > window_start {
             let topic = name.topic.clone();
             unnoted.push(Unnoted {
                 topic,
                 partition: name.partition,
-                before,
+                before: complete_from,
                 replicas: registered,
             });
         }

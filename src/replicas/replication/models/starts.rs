@@ -164,49 +164,64 @@ impl World {
         assert!(end <= allowed_to.max(follower.start), "{violation}");
     }
 
-    /// Returns the state of `follower` after it has handled one fetch response of the leader. There
-    /// are three cases: the follower has asked for its lost records, its fetch offset is out of
-    /// range, or the fetch is an ordinary one. `check_removal` panics if the follower gets rid of
-    /// records too carelessly.
+    /// Returns the state of `follower` after it has handled one fetch response of the leader.
     fn after_fetch(&self, mut follower: Replica) -> Replica {
-        let leader = self.leader();
-        let reasons = self.leader_reasons();
-        // The follower adopts the leader's start only as far as the leader can explain it.
-        let adopted = adopted_start(leader.start, reasons);
-        let ordered =
-            reasons.map_or(0, |reasons| reasons.ordered_start).max(follower.ordered_start);
-
         // A follower asks for its lost records only once in an epoch.
-        let has_asked = follower.asks_for_lost_records && follower.has_lost_records();
+        let fetches_lost_records = follower.asks_for_lost_records && follower.has_lost_records();
         follower.asks_for_lost_records = false;
 
-        // The follower as it would be after emptying its log, to copy the leader's from its start.
-        let emptied = Replica {
-            start: leader.start,
-            end: leader.start,
-            explained_start: adopted,
-            ordered_start: ordered.min(leader.start),
-            ..follower
-        };
-
-        if has_asked {
-            if leader.start < follower.start {
-                // The leader has some of the lost records.
-                return emptied;
-            }
-            // The leader lacks them too, and may know a reason.
-            follower.explained_start =
-                explained_start(follower.start, follower.explained_start, leader.start, reasons);
-            return follower;
+        if fetches_lost_records {
+            return self.after_asking_for_lost_records(follower);
         }
-
-        if follower.end < leader.start {
+        if follower.end < self.leader().start {
             // The fetch offset is out of range: the whole log lies before the leader's start.
             self.check_removal(follower, follower.end);
-            return emptied;
+            return self.emptied(follower);
         }
+        self.after_ordinary_fetch(follower)
+    }
 
-        // An ordinary fetch. A follower that has caught up joins the in-sync set.
+    /// Returns how far `follower` knows, with the leader's response, that a command has deleted records.
+    fn known_ordered_start(&self, follower: Replica) -> Offset {
+        self.leader_reasons().map_or(0, |reasons| reasons.ordered_start).max(follower.ordered_start)
+    }
+
+    /// Returns `follower` after it has emptied its log, to copy the leader's from its start.
+    fn emptied(&self, follower: Replica) -> Replica {
+        let start = self.leader().start;
+        Replica {
+            start,
+            end: start,
+            explained_start: adopted_start(start, self.leader_reasons()),
+            ordered_start: self.known_ordered_start(follower).min(start),
+            ..follower
+        }
+    }
+
+    /// Returns `follower` after the leader has answered its request for the records that it has lost.
+    fn after_asking_for_lost_records(&self, mut follower: Replica) -> Replica {
+        let leader = self.leader();
+        if leader.start < follower.start {
+            // The leader has some of the lost records.
+            return self.emptied(follower);
+        }
+        // The leader lacks them too, and may know a reason.
+        follower.explained_start = explained_start(
+            follower.start,
+            follower.explained_start,
+            leader.start,
+            self.leader_reasons(),
+        );
+        follower
+    }
+
+    /// Returns `follower` after it has appended the leader's next record, if there is one, and has
+    /// adopted the leader's start as far as the leader can explain it.
+    fn after_ordinary_fetch(&self, mut follower: Replica) -> Replica {
+        let leader = self.leader();
+        let adopted = adopted_start(leader.start, self.leader_reasons());
+
+        // A follower that has caught up joins the in-sync set.
         if follower.end == leader.end && follower.is_out_of_sync {
             follower.is_out_of_sync = false;
             assert!(
@@ -218,7 +233,7 @@ impl World {
         follower.end = leader.end.min(follower.end + 1);
         if adopted > follower.start {
             self.check_removal(follower, adopted);
-            follower.ordered_start = ordered.min(adopted);
+            follower.ordered_start = self.known_ordered_start(follower).min(adopted);
             follower.advance_start(adopted);
         }
         follower

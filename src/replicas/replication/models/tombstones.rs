@@ -273,7 +273,7 @@ impl World {
         let leader = self.leader();
         let gap = self.find_gap(self.replicas[index], end);
         let follower = &mut self.replicas[index];
-        // A follower that fetches has its disk back, if that was taken out.
+        // The model can take out a follower's disk. A follower that fetches has it back.
         follower.is_disk_away = false;
 
         // An empty log has no record that a missed tombstone would have removed.
@@ -287,19 +287,23 @@ impl World {
             return;
         }
 
-        // Update the two offsets that a log stores. `complete_from` is the offset from which it has
-        // all tombstones: the follower will lack those that the leader lacks. And the follower
-        // counts as compacted only as far as the logs were from which its records came.
+        // The follower will lack the tombstones that the leader lacks, so the offset from which it
+        // has them all may rise.
         if let Some(gap) = gap {
             follower.complete_from =
                 follower.complete_from.max(gap.inherited(follower.complete_from));
         }
+
+        // A follower that copies compacted records is as compacted as their source was.
         if was_empty {
             follower.copied_compacted_to = leader.compacted_to();
             follower.is_first_copy = true;
         } else {
-            let limit = leader.compacted_to().max(follower.end);
-            follower.copied_compacted_to = follower.copied_compacted_to.min(limit);
+            // This leader may be less compacted than the earlier source. That affects only the
+            // records that it sends, which begin at the follower's end.
+            let first_uncompacted_from_leader = leader.compacted_to().max(follower.end);
+            follower.copied_compacted_to =
+                follower.copied_compacted_to.min(first_uncompacted_from_leader);
         }
         // The offset from which the records have come from the present leader.
         follower.followed_from.get_or_insert(follower.end);
