@@ -26,9 +26,9 @@ pub(super) struct Compared {
 impl Tiering {
     /// Compares a replica's log with its remote segments, and tells the log how far it is uploaded.
     ///
-    /// Returns `None` while the remote log metadata is not read, or the replica has no working
-    /// tiered log. Fails for a follower whose records the remote segments have with other leader
-    /// epochs.
+    /// Returns `None` if there is nothing to compare yet: the remote log metadata is not read, the
+    /// partition's remote segments are being purged, or the replica has no working tiered log. Fails
+    /// for a follower whose records the remote segments have with other leader epochs.
     ///
     /// On a leader, the result also has the next segment that is due for upload.
     pub(super) async fn compare(&self, replica: &Arc<Replica>) -> Result<Option<Compared>, String> {
@@ -43,26 +43,33 @@ impl Tiering {
             self.restore_epochs(replica, &view, &remote).await?;
         }
 
-        // Reads the remote segments in the partition's actor, so that they are not older than the log's last change.
-        let tier = self.node.tier.clone();
-        let id = replica.id;
-        let applied = replica.with_log(move |log| {
-            tier.segments(&id).map(|copies| apply_remote_segments(log, &copies))
-        });
-        let Ok(Some(applied)) = applied.await else { return Ok(None) };
-        // The offset up to which the log is uploaded.
-        let Some(copied) = applied.map_err(|error| error.to_string())? else { return Ok(None) };
+        let Some(uploaded_to) = self.update_log(replica).await? else { return Ok(None) };
 
-        // A remote segment begins later than `copied`, so there is a hole. Leaders upload in order,
-        // and will never fill it.
-        if !replica.leads() && remote.skips(copied..view.log_end_offset(), &view.epochs()) {
+        // On a follower, look for a hole: a remote segment that begins later than `uploaded_to`.
+        // Leaders upload in order, and will never fill it.
+        if !replica.leads() && remote.skips(uploaded_to..view.log_end_offset(), &view.epochs()) {
             return Err(format!(
-                "no remote segment has its records from offset {copied} on with the same leader epochs (make it the \
+                "no remote segment has its records from offset {uploaded_to} on with the same leader epochs (make it the \
                  leader for a while)"
             ));
         }
-        let next = if replica.leads() { self.backlog(replica, &view, copied) } else { None };
+        let next =
+            if replica.leads() { self.plan_next_upload(replica, &view, uploaded_to) } else { None };
         Ok(Some(Compared { view, next }))
+    }
+
+    /// Runs [`apply_remote_segments`] in the partition's actor. Returns the offset up to which the
+    /// log is uploaded, or `None` if the log or its remote segments are not available.
+    async fn update_log(&self, replica: &Replica) -> Result<Option<Offset>, String> {
+        let tier = self.node.tier.clone();
+        let id = replica.id;
+        // Read the remote segments in the actor, so that they are not older than the log's last change.
+        let applying = replica.with_log(move |log| match tier.segments(&id) {
+            Some(remote) => apply_remote_segments(log, &remote),
+            None => Ok(None),
+        });
+        let Ok(applied) = applying.await else { return Ok(None) };
+        applied.map_err(|error| error.to_string())
     }
 
     /// Restores the leader epochs of a log's uploaded records from a remote segment, if the log's
@@ -108,23 +115,24 @@ impl Tiering {
         restored.await.map_err(|code| code.to_string())?
     }
 
-    /// Records a leader's upload lag, and returns the next segment that is due for upload, with the
-    /// offset after it. The log is uploaded up to the offset `copied`.
-    fn backlog(
+    /// Returns the next segment of a leader that is due for upload, with the offset after it, and
+    /// records the upload lag. The log is uploaded up to the offset `uploaded_to`.
+    fn plan_next_upload(
         &self,
         replica: &Replica,
         view: &PartitionView,
-        copied: Offset,
+        uploaded_to: Offset,
     ) -> Option<(Arc<Segment>, Offset)> {
         let segments = view.segments();
         let settings = replica.settings().clone();
-        let first =
-            segments.partition_point(|segment| segment.base_offset() <= copied).saturating_sub(1);
+        let first = segments
+            .partition_point(|segment| segment.base_offset() <= uploaded_to)
+            .saturating_sub(1);
         // A mirror (a copy of another cluster's topic) uploads nothing while it may still be
         // truncated.
-        let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying)
+        let may_upload = settings.log.tier.is_some_and(|tier| tier.is_copying)
             && !(settings.is_mirrored && mirrors::may_be_cut(&self.node.image.load(), replica.id));
-        let waiting = if is_copying { &segments[first..] } else { &[] };
+        let waiting = if may_upload { &segments[first..] } else { &[] };
 
         // The closed segments that are not uploaded yet. Each ends where the next one begins.
         let closed: Vec<_> = waiting
@@ -148,71 +156,90 @@ impl Tiering {
                 .newest_or_modified()
                 .map_or(-1, |newest| now.saturating_sub(newest))
         };
-        let due = &closed[..backlog::due(&closed, limits, age_ms)];
+        let due_count = backlog::due(&closed, limits, age_ms);
+        let due = &closed[..due_count];
 
-        let stable = limits.last_stable_offset;
+        self.record_lag(replica, view, limits.last_stable_offset, uploaded_to, &closed, due);
+        due.first().map(|next| (segments[first].clone(), next.end))
+    }
+
+    /// Records how far a leader's uploads lag, for the metrics and the report of lagging uploads.
+    /// `closed` are the closed segments from `uploaded_to` on, and `due` those that are due for upload.
+    fn record_lag(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        last_stable: Offset,
+        uploaded_to: Offset,
+        closed: &[Closed],
+        due: &[Closed],
+    ) {
         let committed = view.high_watermark();
         // The next segment is committed, but an open transaction holds its upload back.
-        let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
+        let is_held =
+            closed.first().is_some_and(|next| last_stable < next.end && next.end <= committed);
         self.progress_table.change(&replica.id, |progress| {
             // While the same transaction holds it back, keep the time at which that began.
-            let held = progress.held.filter(|(offset, _)| *offset == stable);
-            progress.held = is_held.then(|| held.unwrap_or((stable, self.monotonic_now())));
-            // For the metrics and for the report of lagging uploads: the number and size of the
-            // segments that are not uploaded, and since when a due one has been waiting.
-            progress.copy_lag =
-                (closed.len() as u64, closed.iter().map(|segment| segment.size).sum());
-            progress.waiting.note(
-                copied,
-                due.last().map_or(copied, |last| last.end),
-                self.monotonic_now(),
-            );
+            let held = progress.held.filter(|(offset, _)| *offset == last_stable);
+            progress.held = is_held.then(|| held.unwrap_or((last_stable, self.monotonic_now())));
+
+            let lag_bytes = closed.iter().map(|segment| segment.size).sum();
+            progress.copy_lag = (closed.len() as u64, lag_bytes);
+            // Track since when a due segment has been waiting.
+            let due_to = due.last().map_or(uploaded_to, |last| last.end);
+            progress.waiting.note(uploaded_to, due_to, self.monotonic_now());
         });
-        due.first().map(|next| (segments[first].clone(), next.end))
     }
 }
 
-/// Updates the log from its remote segments `copies`: tells it how far it is uploaded, and on a
-/// leader repairs its oldest leader epochs and its start. Returns the offset up to which it is
-/// uploaded, or `None` if it is not tiered.
-fn apply_remote_segments(log: &mut Log, copies: &RemoteSegments) -> Result<Option<Offset>, Error> {
+/// Updates the log from its `remote` segments: tells it how far it is uploaded, and on a leader
+/// repairs its oldest leader epochs and its start. Returns the offset up to which it is uploaded, or
+/// `None` if it is not tiered.
+fn apply_remote_segments(log: &mut Log, remote: &RemoteSegments) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
     }
-    let log_start = log.log_start_offset();
     let local_start = log.local_start_offset();
-    // Only a leader with records that are in remote segments alone decides where its log starts.
-    let leads_remote_only = log.view().is_leader() && log_start < local_start;
-
-    // The log's epochs may begin after its start, even if they were restored from a remote
-    // segment's index, which may have the same lack. Older remote segments would then seem to be of
-    // a diverged history, and be deleted. So add their epochs from the remote log metadata.
-    let earliest = log.view().epochs().earliest();
-    if let Some(first) = earliest
-        && leads_remote_only
-    {
-        let older = copies.epochs_before(first, log_start);
-        if older.earliest().is_some() {
-            log.restore_epochs(&older)?;
-        }
+    let has_remote_only_records = log.log_start_offset() < local_start;
+    if log.view().is_leader() && has_remote_only_records {
+        add_older_epochs(log, remote)?;
+        skip_missing_start(log, remote)?;
     }
 
+    let uploaded_to = remote.copied_until(local_start..log.log_end_offset(), &log.view().epochs());
+    let has_uploaded = uploaded_to > log.log_start_offset();
+    log.set_highest_remote_offset(if has_uploaded { uploaded_to - 1 } else { -1 });
+    Ok(Some(uploaded_to))
+}
+
+/// Adds the leader epochs that a log lacks at its start, from the remote log metadata.
+///
+/// Even epochs that were restored from a remote segment's index may begin after the log's start.
+/// Older remote segments would then seem to be of a diverged history, and be deleted.
+fn add_older_epochs(log: &mut Log, remote: &RemoteSegments) -> Result<(), Error> {
+    let Some(earliest) = log.view().epochs().earliest() else { return Ok(()) };
+    let older = remote.epochs_before(earliest, log.log_start_offset());
+    if older.earliest().is_some() {
+        log.restore_epochs(&older)?;
+    }
+    Ok(())
+}
+
+/// Advances a leader's log start to the first record that a remote or a local segment has.
+///
+/// The start lies before that if a former leader has deleted remote segments, or if a crash has lost
+/// the start. This does not count as a deletion by a command, so followers that still have such
+/// records save them beside their logs.
+fn skip_missing_start(log: &mut Log, remote: &RemoteSegments) -> Result<(), Error> {
+    let local_start = log.local_start_offset();
     let epochs = log.view().epochs();
-    if leads_remote_only {
-        // The log start lies before the first remote segment of this log's history if a former
-        // leader has deleted remote segments, or if a crash has lost the start. Advance it to that
-        // segment. Nobody has ordered that deletion, so followers keep what they still have beside
-        // their logs.
-        let first_remote =
-            copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
-        let start = first_remote.map_or(local_start, |first| first.min(local_start));
-        if start > log.log_start_offset() {
-            tracing::info!(partition = %log.topic_partition(), start, "advancing the log start: no remote segment has the records before this offset");
-            log.advance_start(start)?;
-        }
+    // `chain` yields the remote segments that match the log's leader epochs, in offset order.
+    let first_remote =
+        remote.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
+    let start = first_remote.map_or(local_start, |first| first.min(local_start));
+    if start > log.log_start_offset() {
+        tracing::info!(partition = %log.topic_partition(), start, "advancing the log start: no remote segment has the records before this offset");
+        log.advance_start(start)?;
     }
-
-    let copied = copies.copied_until(local_start..log.log_end_offset(), &epochs);
-    log.set_highest_remote_offset(if copied > log.log_start_offset() { copied - 1 } else { -1 });
-    Ok(Some(copied))
+    Ok(())
 }

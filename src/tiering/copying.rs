@@ -3,6 +3,7 @@
 //!
 //! Each attempt has a new id, so a request that arrives late never changes a later upload.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use vltava_metrics::RemoteEvent;
 use vltava_objects::archive::{Error as StoreError, SegmentUpload, with_masters};
 use vltava_protocol::bucket::Fill;
 use vltava_protocol::error::Error;
-use vltava_protocol::types::{Millis, Offset, Uuid};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, Uuid};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 use vltava_runtime::faults;
@@ -29,6 +30,17 @@ const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
 
 /// The extra time that an upload may take for each reference to a shared object, which may need a request.
 const REFERENCE_MS: Millis = 20;
+
+/// Whether `replica`, which led in `leader_epoch`, still leads a tiered log whose leader epochs
+/// identify its records.
+///
+/// A mirror (a copy of another cluster's topic) may have other records under the same epochs after a
+/// truncation. But a truncation raises its leader epoch, so that must be unchanged.
+fn still_leads_same_log(replica: &Replica, leader_epoch: LeaderEpoch) -> bool {
+    replica.leads()
+        && replica.is_tiered()
+        && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
+}
 
 /// The reason why a segment was not uploaded.
 #[derive(Debug)]
@@ -143,70 +155,80 @@ impl Tiering {
 
         let epochs = view.epochs();
         let start = view.log_start_offset().max(segment.base_offset());
-        let original = self.check(replica, segment, end, epochs.clone()).await?;
-
-        // Describe the remote segment for the remote log metadata.
-        let mut copy = RemoteSegment::new(
-            ids::for_cluster(Uuid::random(), &self.node.cluster_id),
-            segment.base_offset()..end,
-            epochs_in(&epochs, start, end),
-        )
-        .ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
-        copy.size = u32::try_from(original.size).unwrap_or(u32::MAX);
-        copy.max_timestamp = original.max_timestamp;
-        copy.changed_at = self.tier().clock.now();
-        // A deliberate bug, which the simulator must find: the aborted transactions are left out.
-        copy.txn_index_empty =
-            original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
+        let content = self.check(replica, segment, end, epochs.clone()).await?;
+        let mut remote = self.describe(segment.base_offset()..end, start, &epochs, &content)?;
 
         // An empty set of segments, which only serves to name the partition and its objects.
         let partition_names = RemoteSegments::new(&replica.name.topic, replica.id);
         self.progress_table
             .change(&replica.id, |progress| progress.attempted_at = self.monotonic_now());
         // The master key with which the objects of an encrypted segment are encrypted.
-        let master = if original.is_encrypted {
+        let master = if content.is_encrypted {
             segment
                 .master_for_copy(&replica.settings().log)
                 .map_err(|error| Failure::Passing(error.to_string()))?
         } else {
             None
         };
-        let uploaded = self.upload(&partition_names, &mut copy, original, master).await;
+        let uploaded = self.upload(&partition_names, &mut remote, content, master).await;
 
         // A former leader's log may have been truncated while its file was read. So this node must
-        // still lead, and the upload's leader epochs must match the log's up to `end`. A mirror (a
-        // copy of another cluster's topic) may even have other records under the same epochs after
-        // a truncation, but that raises its leader epoch.
-        let is_valid = replica.leads()
-            && replica.is_tiered()
-            && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
-            && copy.agrees_until(start, &view.epochs()) >= end;
+        // still lead, and the upload's leader epochs must match the log's up to `end`.
+        let is_valid = still_leads_same_log(replica, leader_epoch)
+            && remote.agrees_until(start, &view.epochs()) >= end;
         // A deliberate bug, which the simulator must find, records a failed upload as finished.
-        if (uploaded.is_err() && !faults::is_planted("failed-copy-finished")) || !is_valid {
-            self.progress_table.change(&replica.id, |progress| progress.given_up.insert(copy.id));
+        let has_failed = uploaded.is_err() && !faults::is_planted("failed-copy-finished");
+        if has_failed || !is_valid {
+            self.progress_table.change(&replica.id, |progress| progress.given_up.insert(remote.id));
             // If this deletion fails, the next expiry repeats it, because the upload is marked as
             // given up.
             if uploaded.is_ok() {
-                drop(self.tier().storage.delete(&[partition_names.key(&copy)]).await);
+                drop(self.tier().storage.delete(&[partition_names.key(&remote)]).await);
             }
             return uploaded.map(|()| false);
         }
 
-        self.mark(partition_names.partition(), [&copy], RemoteSegmentState::Finished)
+        self.mark(partition_names.partition(), [&remote], RemoteSegmentState::Finished)
             .await
             .map_err(Failure::Passing)?;
-        // Read the state back. The inner `None` means that the metadata no longer has the segment.
-        let state = self
-            .tier()
-            .segments(&replica.id)
-            .map(|copies| copies.get(copy.id).map(|recorded| recorded.state));
-        if matches!(state, Some(None | Some(RemoteSegmentState::Deleting))) {
+        if self.is_deleted(replica, &remote) {
             // The remote segment was deleted before all its objects were written, so remove them.
-            drop(self.tier().storage.delete(&[partition_names.key(&copy)]).await);
+            drop(self.tier().storage.delete(&[partition_names.key(&remote)]).await);
             return Ok(false);
         }
-        tracing::info!(partition = %replica.name, start, end, id = %copy.id, "uploaded a segment to remote storage");
+        tracing::info!(partition = %replica.name, start, end, id = %remote.id, "uploaded a segment to remote storage");
         Ok(true)
+    }
+
+    /// Describes a new remote segment with these `offsets` and this `content` for the remote log
+    /// metadata. It gets the log's leader `epochs` from the offset `start` on.
+    fn describe(
+        &self,
+        offsets: Range<Offset>,
+        start: Offset,
+        epochs: &Epochs,
+        content: &UploadContent,
+    ) -> Result<RemoteSegment, Failure> {
+        let id = ids::for_cluster(Uuid::random(), &self.node.cluster_id);
+        let own_epochs = epochs_in(epochs, start, offsets.end);
+        let mut remote = RemoteSegment::new(id, offsets, own_epochs)
+            .ok_or_else(|| Failure::Lasting("the segment has no leader epoch".to_owned()))?;
+        remote.size = u32::try_from(content.size).unwrap_or(u32::MAX);
+        remote.max_timestamp = content.max_timestamp;
+        remote.changed_at = self.tier().clock.now();
+        // A deliberate bug, which the simulator must find: the aborted transactions are left out.
+        remote.txn_index_empty =
+            content.transactions.is_empty() || faults::is_planted("copy-without-aborted");
+        Ok(remote)
+    }
+
+    /// Whether the remote log metadata shows that `remote` is being deleted, or no longer has it.
+    fn is_deleted(&self, replica: &Replica, remote: &RemoteSegment) -> bool {
+        self.tier().segments(&replica.id).is_some_and(|segments| {
+            segments
+                .get(remote.id)
+                .is_none_or(|recorded| recorded.state == RemoteSegmentState::Deleting)
+        })
     }
 
     /// Reads and checks the whole segment, which ends at the offset `end`, on the blocking pool.

@@ -31,8 +31,10 @@ use vltava_protocol::types::{Millis, NodeId, TopicIdPartition, Uuid};
 const UNNEEDED_MAX: usize = 200_000;
 /// After this many intervals without a sweep, the node's status reports a problem.
 const FAILURES_MAX: u32 = 6;
-/// The initial and the longest interval between two checks for a first diskless replica.
-const EARLY_MS: [Millis; 2] = [100, 1_000];
+/// The first pause between two sweeps.
+const FIRST_PAUSE_MS: Millis = 100;
+/// The longest pause between two checks for a first diskless replica.
+const IDLE_PAUSE_MAX_MS: Millis = 1_000;
 /// A crash leaves at most this many unreferenced uploads of one broker run. More are reported in the node's status.
 const CRASH_REMAINS_MAX: u64 = 128;
 /// If the ledger has more broker runs (process incarnations) than this, those without objects are forgotten.
@@ -48,7 +50,7 @@ type Stamps = BTreeMap<NodeId, Stamp>;
 
 /// The result of one sweep of the shared objects.
 #[derive(Default)]
-struct Round {
+struct Sweep {
     /// What all brokers' reports need.
     census: Census,
     /// The objects that this sweep has found unneeded, but has not deleted yet.
@@ -58,17 +60,18 @@ struct Round {
 }
 
 impl Tiering {
-    /// Sweeps shared objects periodically. The first sweeps with a diskless replica come soon, so that the ledger
-    /// learns of the references before any is deleted, and the store has a report of each broker run.
+    /// Sweeps shared objects as long as the broker runs.
     ///
     /// A *regular* sweep runs once in `diskless.sweep.interval.ms`. From the first diskless replica
-    /// on there are *early* sweeps too, with pauses that double until they reach that interval.
+    /// on there are *early* sweeps too, with pauses that double until they reach that interval. They
+    /// put the referenced objects into the ledger before retention deletes a reference, and give the
+    /// store a report of each broker run.
     pub(super) async fn keep_sweeping(&self) {
-        let mut last_round = Round::default();
+        let mut last_sweep = Sweep::default();
         let mut failures = 0u32;
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
-        let mut pause_ms = EARLY_MS[0];
-        let mut swept_at = self.monotonic_now();
+        let mut pause_ms = FIRST_PAUSE_MS;
+        let mut last_regular_at = self.monotonic_now();
         let mut has_diskless_replica = false;
         // For each broker, what identifies the report that was last read.
         let mut stamps = Stamps::new();
@@ -77,36 +80,36 @@ impl Tiering {
 
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
-            let is_due = self.monotonic_now() - swept_at >= interval_ms;
+            let is_regular = self.monotonic_now() - last_regular_at >= interval_ms;
             has_diskless_replica = has_diskless_replica
                 || self.node.table.all().iter().any(|replica| replica.is_diskless());
             // The pause doubles up to the interval. Without a diskless replica it stays short, to
             // notice the first one soon, but only the regular sweeps run.
             pause_ms = pause_ms.saturating_mul(2);
             if !has_diskless_replica {
-                pause_ms = pause_ms.min(EARLY_MS[1]);
-                if !is_due {
+                pause_ms = pause_ms.min(IDLE_PAUSE_MAX_MS);
+                if !is_regular {
                     continue;
                 }
             }
 
-            let problem = match self.sweep_shared(&last_round, &mut stamps).await {
+            let problem = match self.sweep_shared(&last_sweep, &mut stamps).await {
                 Ok(round) => {
-                    last_round = round;
+                    last_sweep = round;
                     failures = 0;
                     None
                 }
                 Err(why) => {
                     // The early extra sweeps do not count towards the limit of failures.
-                    if is_due {
+                    if is_regular {
                         failures = failures.saturating_add(1);
                     }
                     (failures >= FAILURES_MAX).then(|| not_deleted(&why))
                 }
             };
             self.set_problem("sweeping", problem);
-            if is_due {
-                swept_at = self.monotonic_now();
+            if is_regular {
+                last_regular_at = self.monotonic_now();
             }
         }
     }
@@ -126,11 +129,10 @@ impl Tiering {
     /// the reports that were last read, and are updated.
     ///
     /// The error says why nothing more can be deleted.
-    async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
+    async fn sweep_shared(&self, before: &Sweep, stamps: &mut Stamps) -> Result<Sweep, String> {
         let diskless = &self.tier().diskless;
-        let storage = &self.tier().storage;
-        // Take the first unsettled upload before the report reads the logs. All earlier objects of
-        // this run are settled by then, so the logs have every reference that they will ever get.
+        // Note which uploads have settled before the logs are read. The logs then have every
+        // reference that these objects will ever get.
         let unsettled = diskless.first_unsettled();
         let mut own_report = self.own_report().await;
         let folders = match self.shared_folders().await {
@@ -142,8 +144,8 @@ impl Tiering {
         // Without diskless replicas or objects there is nothing to do, but to clear an earlier
         // problem.
         if own_report.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
-            self.report_unknown(&Round::default(), before, &Ledger::default());
-            return Ok(Round::default());
+            self.warn_of_unknown_objects(&Sweep::default(), before, &Ledger::default());
+            return Ok(Sweep::default());
         }
 
         // Logs that no replica uses any more may still be recovered, so their objects are needed
@@ -153,7 +155,8 @@ impl Tiering {
         self.publish(&mut own_report, unsettled).await?;
         let folders = folders?;
 
-        // Catches up with the controller: a broker that has just started may not know all topics yet.
+        // A broker that has just started may not know all topics yet. Asking the controller about no
+        // topic at all waits until the metadata is current.
         self.confirm_deleted(Vec::new()).await?;
         let image = self.node.image.load_full();
         let diskless_replicas = diskless_replicas(&image);
@@ -177,32 +180,49 @@ impl Tiering {
         let is_confirmed = !before.unneeded.is_empty()
             && census.confirms(&before.census).map_err(describe_late_report)?;
 
-        // A broker sweeps its own objects, and those of brokers that have left the cluster for
-        // good.
-        let may_sweep = |node: NodeId| {
-            let is_gone = image.cluster.broker(node).is_none()
-                && diskless_replicas.iter().all(|(holder, ..)| *holder != node);
-            is_gone || node == self.node.node_id
-        };
-        let mut round = Round { census, ..Round::default() };
-        for folder in folders.iter().filter(|(_, first)| may_sweep(first.node)) {
-            self.find_unneeded(folder, &ledger, unsettled, &mut round).await.map_err(text)?;
+        let mut round = Sweep { census, ..Sweep::default() };
+        for folder in &folders {
+            let (_, first_object) = folder;
+            if self.sweeps_objects_of(first_object.node, &image, &diskless_replicas) {
+                self.find_unneeded(folder, &ledger, unsettled, &mut round).await.map_err(text)?;
+            }
         }
 
-        // Objects that the ledger does not cover are reported to the operator, and never deleted.
-        self.report_unknown(&round, before, &ledger);
+        // Objects that the ledger does not cover are never deleted.
+        self.warn_of_unknown_objects(&round, before, &ledger);
         if is_confirmed && !self.node.table.deletions().is_paused() {
-            let doomed: Vec<_> = round
-                .unneeded
-                .intersection(&before.unneeded)
-                .map(|object| diskless.object_path(*object))
-                .collect();
-            diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
-            round.unneeded.retain(|object| !before.unneeded.contains(object));
+            self.delete_twice_unneeded(&mut round, before).await?;
         }
         // If the ledger has grown long, remove the runs that have no objects left.
         self.shorten_ledger(&ledger, unsettled.run).await?;
         Ok(round)
+    }
+
+    /// Whether this broker sweeps the objects that `node` has written: its own, and those of brokers
+    /// that have left the cluster for good.
+    fn sweeps_objects_of(
+        &self,
+        node: NodeId,
+        image: &Image,
+        diskless_replicas: &[Assigned],
+    ) -> bool {
+        let is_gone = image.cluster.broker(node).is_none()
+            && diskless_replicas.iter().all(|(holder, ..)| *holder != node);
+        is_gone || node == self.node.node_id
+    }
+
+    /// Deletes the objects that both `sweep` and the one `before` it have found unneeded, and takes
+    /// them out of `sweep`.
+    async fn delete_twice_unneeded(&self, sweep: &mut Sweep, before: &Sweep) -> Result<(), String> {
+        let diskless = &self.tier().diskless;
+        let paths: Vec<_> = sweep
+            .unneeded
+            .intersection(&before.unneeded)
+            .map(|object| diskless.object_path(*object))
+            .collect();
+        diskless.count_deleted(self.tier().storage.delete_shared(&paths).await.map_err(text)?);
+        sweep.unneeded.retain(|object| !before.unneeded.contains(object));
+        Ok(())
     }
 
     /// Adds the objects that any broker's logs refer to to the ledger, and returns it. So a broker
@@ -229,7 +249,7 @@ impl Tiering {
         (folder, first): &Folder,
         ledger: &Ledger,
         unsettled: ObjectId,
-        round: &mut Round,
+        round: &mut Sweep,
     ) -> Result<(), archive::Error> {
         let needs = &round.census.needs;
         // Skip a folder that is needed as a whole, and stop when the round has enough to delete.
@@ -264,7 +284,7 @@ impl Tiering {
 
     /// Reports the objects that the ledger does not cover. A few of a known run, as a crash leaves
     /// them, are only logged when they change. More are a problem of the node.
-    fn report_unknown(&self, round: &Round, before: &Round, ledger: &Ledger) {
+    fn warn_of_unknown_objects(&self, round: &Sweep, before: &Sweep, ledger: &Ledger) {
         let count: u64 = round.unknown.values().sum();
         self.tier().diskless.set_unknown(count);
 

@@ -7,7 +7,7 @@ use crate::machine::expiry::{self, Leader};
 use crate::{Tiering, chance};
 use vltava_log::view::PartitionView;
 use vltava_objects::archive::Error as StoreError;
-use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::remote_log::{RemoteSegment, RemoteSegmentState, RemoteSegments};
 
@@ -37,20 +37,54 @@ impl Tiering {
         }
         let planning_ms = self.monotonic_now() - begun;
 
-        // An upload that another leader has left unfinished is deleted only if the store confirms
-        // that it is incomplete. That needs no proof if its records have expired, or if this leader
-        // has given the upload up itself.
+        self.spare_complete_uploads(&mut plan, &copies, &leader).await;
+        self.record_expiry_metrics(replica, &view, &copies, &plan, planning_ms);
+
+        // Confirm the leadership first: a former leader may have outdated settings.
+        let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
+        if has_work && replica.still_leads().await {
+            // The log start moves first, so that no reader is sent to a deleted segment.
+            if !move_log_start(replica, plan.log_start, leader.epoch).await? {
+                return Ok(());
+            }
+            self.delete(&copies, &plan.doomed).await?;
+        }
+
+        self.sweep(replica, leader.copied).await;
+        self.rekey(replica).await
+    }
+
+    /// Takes out of `plan` the uploads that are recorded as unfinished, but may be complete.
+    ///
+    /// Such an upload of another leader is deleted only if the store confirms that it is incomplete.
+    /// The store is not asked if its records have expired, or if this leader has given it up itself.
+    async fn spare_complete_uploads(
+        &self,
+        plan: &mut expiry::Plan,
+        copies: &RemoteSegments,
+        leader: &Leader,
+    ) {
         for copy in std::mem::take(&mut plan.doomed) {
-            let is_abandoned = copy.state == RemoteSegmentState::Started
+            let may_be_needed = copy.state == RemoteSegmentState::Started
                 && copy.end_offset >= plan.log_start
                 && !leader.given_up.contains(&copy.id);
-            if !is_abandoned || self.is_incomplete(&copies, &copy).await {
+            if !may_be_needed || self.is_incomplete(copies, &copy).await {
                 plan.doomed.push(copy);
             }
         }
+    }
 
-        // Update the metrics.
+    /// Updates a partition's metrics on what is stored, and on what `plan` is going to delete.
+    fn record_expiry_metrics(
+        &self,
+        replica: &Replica,
+        view: &PartitionView,
+        copies: &RemoteSegments,
+        plan: &expiry::Plan,
+        planning_ms: Millis,
+    ) {
         let config = replica.settings().config.clone();
+        let (_, local_retention_bytes) = config.local_retention();
         self.progress_table.change(&replica.id, |progress| {
             let stored = copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started);
             progress.stored =
@@ -60,26 +94,9 @@ impl Tiering {
             // How much of `retention.bytes` and of `local.retention.bytes` is used.
             progress.percents = [
                 percent(plan.total_bytes, config.retention_bytes),
-                percent(view.size(), config.local_retention().1),
+                percent(view.size(), local_retention_bytes),
             ];
         });
-
-        // Confirm the leadership first: a former leader may have outdated settings.
-        let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
-        if has_work && replica.still_leads().await {
-            // The log start moves first, so that no reader is sent to a deleted segment.
-            let start = plan.log_start;
-            let epoch = leader.epoch;
-            let moved = replica.with_log(move |log| {
-                (log.view().leadership() == (true, epoch)).then(|| log.delete_records(start))
-            });
-            let Ok(Some(moved)) = moved.await else { return Ok(()) };
-            moved.map_err(|error| error.to_string())?;
-            self.delete(&copies, &plan.doomed).await?;
-        }
-
-        self.sweep(replica, leader.copied).await;
-        self.rekey(replica).await
     }
 
     /// Whether the store lacks the object that completes a remote segment. If it has it, these disks may be an old
@@ -196,4 +213,22 @@ impl Tiering {
 /// `bytes` in percent of `limit`; 0 without a limit.
 fn percent(bytes: u64, limit: i64) -> u64 {
     (bytes * 100).checked_div(u64::try_from(limit).unwrap_or(0)).unwrap_or(0)
+}
+
+/// Deletes the records before `start` from a leader's log. Returns `false`, and deletes nothing, if
+/// the log is not available or its replica no longer leads in `epoch`.
+async fn move_log_start(
+    replica: &Replica,
+    start: Offset,
+    epoch: LeaderEpoch,
+) -> Result<bool, String> {
+    let moving = replica.with_log(move |log| {
+        let (leads, current_epoch) = log.view().leadership();
+        if !leads || current_epoch != epoch {
+            return Ok(false);
+        }
+        log.delete_records(start).map(|_| true)
+    });
+    let Ok(moved) = moving.await else { return Ok(false) };
+    moved.map_err(|error| error.to_string())
 }

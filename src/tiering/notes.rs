@@ -222,36 +222,37 @@ impl Tiering {
     /// Returns the text of the file that records where the replicas' objects are stored. `None`
     /// while their remote segments are unknown.
     ///
-    /// The text names one remote segment, by which the next start can check the location. `copy`
-    /// remembers that segment between calls, so that the text changes only when the segment is
-    /// gone.
-    fn place_note(&self, copy: &mut Option<SegmentKey>) -> Option<String> {
-        let is_finished = |copy: &&RemoteSegment| copy.state == RemoteSegmentState::Finished;
-        // Forget the remembered segment if it no longer exists.
-        copy.take_if(|key| {
-            let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
-            self.tier()
-                .segments(&id)
-                .is_none_or(|copies| copies.get(key.id).filter(is_finished).is_none())
-        });
+    /// The text names one remote segment, the `witness`, by which the next start can check the
+    /// location. The caller keeps it between calls, so that the text changes only when it is gone.
+    fn place_note(&self, witness: &mut Option<SegmentKey>) -> Option<String> {
+        witness.take_if(|key| !self.has_finished_segment(key));
 
         let replicas = self.node.table.all();
-        // If none is remembered, choose among the segments of all tiered replicas. `rank` prefers
-        // one under the configured prefix, and then the one that expires last.
-        if copy.is_none() {
+        if witness.is_none() {
+            // `rank` prefers a segment under the configured prefix, and then the one that expires last.
             let mut candidates = Vec::new();
             for replica in replicas.iter().filter(|replica| replica.is_tiered()) {
-                let copies = self.tier().segments(&replica.id)?;
-                let best = copies.iter().filter(is_finished).max_by_key(|copy| rank(copy));
-                candidates.extend(best.map(|best| (rank(best), copies.key(best))));
+                // No note is written until the remote log metadata of all replicas is read.
+                let segments = self.tier().segments(&replica.id)?;
+                let finished =
+                    segments.iter().filter(|segment| segment.state == RemoteSegmentState::Finished);
+                let best = finished.max_by_key(|segment| rank(segment));
+                candidates.extend(best.map(|best| (rank(best), segments.key(best))));
             }
-            *copy = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, key)| key);
+            *witness = candidates.into_iter().max_by_key(|(rank, _)| *rank).map(|(_, key)| key);
         }
 
         // The shared objects of diskless topics are stored under the cluster's id.
         let is_diskless = replicas.iter().any(|replica| replica.is_diskless());
         let cluster_id = is_diskless.then_some(self.node.cluster_id.as_str());
-        Some(self.tier().storage.place_note(cluster_id, copy.as_ref()))
+        Some(self.tier().storage.place_note(cluster_id, witness.as_ref()))
+    }
+
+    /// Whether the remote log metadata has the segment `key` as finished.
+    fn has_finished_segment(&self, key: &SegmentKey) -> bool {
+        let id = TopicIdPartition { topic_id: key.topic_id, partition: key.partition };
+        let Some(segments) = self.tier().segments(&id) else { return false };
+        segments.get(key.id).is_some_and(|segment| segment.state == RemoteSegmentState::Finished)
     }
 }
 

@@ -49,8 +49,8 @@ impl Tiering {
         report: &mut Report,
         unsettled: ObjectId,
     ) -> Result<(), String> {
-        let stored_report =
-            self.report_of(unsettled.node).await.map_err(|error| error.to_string())?;
+        let ObjectId { node, run: own_run, .. } = unsettled;
+        let stored_report = self.report_of(node).await.map_err(|error| error.to_string())?;
         // `is_guarded` is false only with a deliberate bug, which the simulator must find.
         let stored_stamp = match stored_report {
             Some(stored) if is_guarded() => Some(stored.stamp),
@@ -60,12 +60,12 @@ impl Tiering {
         // The newest needed object of each other run. The ledger then covers that run's earlier
         // objects too.
         let referred: Vec<_> =
-            report.needs.newest().filter(|object| object.run != unsettled.run).collect();
+            report.needs.newest().filter(|object| object.run != own_run).collect();
         // The ledger must not get ahead of the logs on the disk, so it grows only if they are
         // synced.
         let is_synced = self.sync_references().await;
         let adopted = self.adopted_runs();
-        let stamp = self.change_ledger(move |ledger| {
+        let updating = self.change_ledger(move |ledger| {
             if is_synced {
                 ledger.cover_before(unsettled);
                 for object in referred {
@@ -74,21 +74,15 @@ impl Tiering {
             }
             // Fails with the run of the stored report if these disks have not written it, unless an
             // operator has adopted that run.
-            ledger.next_report(unsettled.node, unsettled.run, stored_stamp, &adopted)
+            ledger.next_report(node, own_run, stored_stamp, &adopted)
         });
-        let stamp = stamp.await?.map_err(|run| {
-            format!(
-                "the store has a report of broker {} from the run {run}, which these disks have not \
-                 recorded. They are an old copy, whose objects may be deleted already, or another process with \
-                 this cluster id may share the prefix. If no other state of the cluster is needed any more, add the \
-                 run to diskless.sweep.adopted.runs",
-                unsettled.node
-            )
-        });
-        self.set_problem("foreign report", stamp.as_ref().err().map(|why| not_deleted(why)));
-        report.stamp = stamp?;
+        let next_stamp =
+            updating.await?.map_err(|foreign_run| foreign_report_error(node, foreign_run));
+        // Show the error in the node's status, or clear an earlier one.
+        self.set_problem("foreign report", next_stamp.as_ref().err().map(|why| not_deleted(why)));
+        report.stamp = next_stamp?;
 
-        let path = self.report_path(unsettled.node);
+        let path = self.report_path(node);
         let written = self.tier().storage.put_shared(&path, report.encode().into()).await;
         written.map_err(|error| error.to_string())
     }
@@ -207,6 +201,16 @@ async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), ObjectSet
             None
         }
     }
+}
+
+/// Describes a report of the broker `node` from a `run` that this broker's disks have not recorded.
+fn foreign_report_error(node: NodeId, run: Uuid) -> String {
+    format!(
+        "the store has a report of broker {node} from the run {run}, which these disks have not \
+         recorded. They are an old copy, whose objects may be deleted already, or another process with \
+         this cluster id may share the prefix. If no other state of the cluster is needed any more, add the \
+         run to diskless.sweep.adopted.runs"
+    )
 }
 
 #[cfg(test)]

@@ -118,29 +118,51 @@ fn is_doomed(
 
     match copy.state {
         RemoteSegmentState::Deleting | RemoteSegmentState::Gone => true,
-        // The upload may finish before this leader's deletion record arrives, so delete it only if
-        // nothing can need it: this leader has given it up, or it is old and other remote segments
-        // have all its records.
-        RemoteSegmentState::Started => {
-            let is_old = now.saturating_sub(copy.changed_at) > UNFINISHED_MS;
-            // Look for those segments, instead of trusting `leader.copied`. Below the local log
-            // start that proves nothing: the metadata topic may have lost the record that finished
-            // this very upload.
-            let offsets = copy.start_offset.max(log_start)..leader.copied;
-            leader.given_up.contains(&copy.id)
-                || (is_old && copies.copied_until(offsets, &leader.epochs) > copy.end_offset)
+        RemoteSegmentState::Started => is_upload_needless(copy, copies, leader, log_start, now),
+        RemoteSegmentState::Finished => {
+            let has_diverged = !copy.agrees_behind(log_start, &leader.epochs);
+            has_diverged && has_diverged_segment_expired(copy, leader, log_start, now)
         }
-        // The segment is of a diverged history: its leader epochs are not those of this log. It
-        // stays for as long as its records would have, or until the log start is past its epochs
-        // and its beginning. It must not go at once: a leader that has lost its disk knows none of
-        // the epochs, and the remote segments are then all that is left.
-        RemoteSegmentState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
-            let first = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
-            let is_forgotten = first.is_some_and(|first| copy.last_epoch() < first.epoch);
-            is_too_old(copy, leader, now) || (is_forgotten && copy.start_offset < log_start)
-        }
-        RemoteSegmentState::Finished => false,
     }
+}
+
+/// Whether nothing can need the unfinished `upload`: this leader has given it up, or it is old and
+/// other remote `segments` have all its records. Any other may finish before this leader's deletion
+/// record arrives.
+fn is_upload_needless(
+    upload: &RemoteSegment,
+    segments: &RemoteSegments,
+    leader: &Leader,
+    log_start: Offset,
+    now: Millis,
+) -> bool {
+    if leader.given_up.contains(&upload.id) {
+        return true;
+    }
+
+    // That the log counts as uploaded up to `leader.copied` does not prove that other segments have
+    // these records: the metadata topic may have lost the record that finished this very upload. So
+    // look for the other segments, and use that offset only as the end of the search.
+    let is_old = now.saturating_sub(upload.changed_at) > UNFINISHED_MS;
+    let searched = upload.start_offset.max(log_start)..leader.copied;
+    is_old && segments.copied_until(searched, &leader.epochs) > upload.end_offset
+}
+
+/// Whether a finished `segment`, whose leader epochs are not those of this log, may be deleted.
+///
+/// It must not go at once: a leader that has lost its disk knows none of the epochs, and the remote
+/// segments are then all that is left. So it stays until its records are too old, or until the log
+/// start has passed both its last epoch and its first offset.
+fn has_diverged_segment_expired(
+    segment: &RemoteSegment,
+    leader: &Leader,
+    log_start: Offset,
+    now: Millis,
+) -> bool {
+    let epoch_at_start = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
+    let has_only_older_epochs =
+        epoch_at_start.is_some_and(|first| segment.last_epoch() < first.epoch);
+    is_too_old(segment, leader, now) || (has_only_older_epochs && segment.start_offset < log_start)
 }
 
 /// Splits the stored segments that the metadata lacks, unchanged since `before`, into deletable leftovers and others. A
