@@ -266,11 +266,15 @@ impl<'a> Chooser<'a> {
     }
 
     /// Chooses moves of replicas off the fullest disk of the broker `from`, largest first, until
-    /// enough will be free. Returns whether the next run must look at this broker again.
+    /// enough will be free. Returns whether the next run must look at this broker again. That is so
+    /// unless no replica can move and none is moving: a chosen move frees its room only later.
     pub(super) fn relieve(&mut self, from: NodeId) -> bool {
         let Some(load) = self.view.loads.get(&from) else { return false };
         let mut indices = self.placement.indices(from);
-        indices.sort_by_key(|index| Reverse(self.partitions[*index].1.bytes));
+        indices.sort_by_key(|index| {
+            let (_, partition) = self.partitions[*index];
+            Reverse(partition.bytes)
+        });
         for index in indices {
             if !self.disks.needs_relief(from) || self.is_at_limit() {
                 return true;
@@ -281,11 +285,11 @@ impl<'a> Chooser<'a> {
                 .replicas
                 .get(topic_partition)
                 .is_some_and(|replica| replica.is_on_fullest && replica.bytes > 0);
-            if !frees_room
-                || partition.leader.is_none()
-                || !self.is_free(index)
-                || self.is_too_busy(index)
-            {
+            let is_movable = frees_room
+                && partition.leader.is_some()
+                && self.is_free(index)
+                && !self.is_too_busy(index);
+            if !is_movable {
                 continue;
             }
 
