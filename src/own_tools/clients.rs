@@ -27,7 +27,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
 }
 
 /// Watches the brokers for some seconds, and prints a table of their clients with their rates. With
-/// `--topic` it prints when each client last wrote or read that topic. Returns the exit code.
+/// `--topic` it prints when each client last wrote or read that topic. If clients are redirected to
+/// another cluster, it also prints when that last happened. Returns the exit code.
 async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "seconds")?.unwrap_or(SECONDS).unsigned_abs();
     let top = usize::try_from(command::number(parsed, "top")?.unwrap_or(TOP)).unwrap_or(usize::MAX);
@@ -38,7 +39,7 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
     let time = Duration::from_secs(if needs_rates { seconds } else { 0 });
     let mut usage = usage::watch(cluster, topic.map(str::to_owned), time).await?;
 
-    say(&match topic {
+    let output = match topic {
         _ if parsed.has("json") => format!("{}\n", usage.json()),
         Some(topic) => {
             // Show first the clients that have written or read the topic most recently.
@@ -53,7 +54,8 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
             table(&usage, top, &heads, |rates| [costs(rates), vec![moment(rates.sent_on)]].concat())
         }
         None => table(&usage, top, &COSTS, costs),
-    });
+    };
+    say(&output);
 
     for (broker, why) in &usage.unknown {
         complain(&format!("The clients of broker {broker} are missing: {why}\n"));

@@ -56,15 +56,15 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let layout = look::layout_with_sizes(cluster, &[id].into()).await?;
     // A dry run prints the planned steps, and judges the layout that they would produce.
     if parsed.has("dry-run") {
-        let seen = look::before_stop(cluster).await?;
-        let text = preview(&layout, id, parsed);
+        let state = look::before_stop(cluster).await?;
+        let steps = preview(&layout, id, parsed);
         let (after, stuck) = simulate(layout, id, parsed);
-        return Ok(conclude(&seen, after, id, parsed, stuck, Some(text)));
+        return Ok(Verdict::new(&state, after, id, parsed, stuck).report(parsed, Some(steps)));
     }
 
     let wants_cordon = !undo;
-    let is_cordon_changed = moving::cordon(cluster, id, wants_cordon).await?;
-    if wants_cordon && !is_cordon_changed {
+    let is_cordon_applied = moving::cordon(cluster, id, wants_cordon).await?;
+    if wants_cordon && !is_cordon_applied {
         complain(&format!(
             "broker {id} could not be cordoned: new topics may still be placed on it\n"
         ));
@@ -88,8 +88,8 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
 
     await_new_leaders(cluster, id, undo).await?;
-    let seen = look::before_stop(cluster).await?;
-    Ok(conclude(&seen, look::layout_of(&seen), id, parsed, stuck, None))
+    let state = look::before_stop(cluster).await?;
+    Ok(Verdict::new(&state, look::layout_of(&state), id, parsed, stuck).report(parsed, None))
 }
 
 /// The layout after the steps of a real drain, and the number of replicas that could not leave.
@@ -176,86 +176,141 @@ async fn await_new_leaders(cluster: &mut Cluster, id: NodeId, undo: bool) -> Res
     }
 }
 
-/// Prints what broker `id` still has, and whether it is safe to stop it. Returns the exit code,
-/// which is 0 if that is safe and, with `--replicas`, the broker is empty. With `--undo` it is 0
-/// in any case.
-///
-/// `stuck` is the number of replicas that cannot leave. Only a dry run has a `preview`, and its
-/// `layout` is the one that a real run would produce.
-fn conclude(
-    seen: &ClusterState,
-    mut layout: Layout,
-    id: NodeId,
-    parsed: &Parsed,
+/// What a broker still has after a drain, and whether it may be stopped.
+struct Verdict {
+    broker: NodeId,
+    /// The number of partitions that the broker leads.
+    leaderships: usize,
+    replicas: usize,
+    /// The number of replicas that cannot leave.
     stuck: usize,
-    preview: Option<String>,
-) -> i32 {
-    let undo = parsed.has("undo");
-    // Nodes with a full or hanging disk, or with stale metadata, cannot stand in for this broker.
-    stopping::discount_failing(seen, &mut layout);
-    let leads = layout.led(id);
-    let replicas = layout.hosted(id).count();
+    /// What would break while the broker is stopped.
+    harm: Vec<stopping::Harm>,
+    lacks_controller: bool,
+    /// Whether `--replicas` was given, and the broker has replicas all the same. It may have got new
+    /// ones meanwhile: topics get created, and not every broker can be cordoned.
+    has_unwanted_replicas: bool,
+}
 
-    // `harm` is what would break while the broker is stopped.
-    let mut harm = stopping::harm(seen, &layout, id);
-    // `NoReturn` means that the node could not start again. That is no harm if the broker is emptied
-    // for good, unless it is also a voter of the quorum.
-    let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&id);
-    harm.retain(|item| !(is_leaving && matches!(item, stopping::Harm::NoReturn(..))));
-    let is_safe = harm.is_empty() && leads == 0 && !seen.lacks_controller();
-    // The broker may have got new replicas meanwhile: topics get created, and not every broker can be cordoned.
-    let is_emptied = !parsed.has("replicas") || replicas == 0;
-    let code = if undo || (is_safe && is_emptied) { 0 } else { FAILED };
+impl Verdict {
+    /// Judges `broker` by the cluster's `state` and `layout`. In a dry run, `layout` is the one that
+    /// a real run would produce.
+    fn new(
+        state: &ClusterState,
+        mut layout: Layout,
+        broker: NodeId,
+        parsed: &Parsed,
+        stuck: usize,
+    ) -> Self {
+        // Nodes with a full or hanging disk, or with stale metadata, cannot stand in for this broker.
+        stopping::discount_failing(state, &mut layout);
+        let leaderships = layout.led(broker);
+        let replicas = layout.hosted(broker).count();
 
-    if parsed.has("json") {
-        let harm: Vec<_> = harm.iter().map(ToString::to_string).collect();
-        let mut result = json!({"broker": id, "leads": leads, "replicas": replicas, "safe": is_safe, "stuck": stuck, "harm": harm});
+        let mut harm = stopping::harm(state, &layout, broker);
+        // `NoReturn` means that the node could not start again. That is no harm if the broker is
+        // emptied for good, unless it is also a voter of the quorum.
+        let is_leaving = parsed.has("replicas") && !layout.voters.contains_key(&broker);
+        if is_leaving {
+            harm.retain(|item| !matches!(item, stopping::Harm::NoReturn(..)));
+        }
+
+        Self {
+            broker,
+            leaderships,
+            replicas,
+            stuck,
+            harm,
+            lacks_controller: state.lacks_controller(),
+            has_unwanted_replicas: parsed.has("replicas") && replicas > 0,
+        }
+    }
+
+    fn is_safe_to_stop(&self) -> bool {
+        self.harm.is_empty() && self.leaderships == 0 && !self.lacks_controller
+    }
+
+    /// Prints the verdict, and returns the exit code. `preview` has the steps of a dry run.
+    fn report(&self, parsed: &Parsed, preview: Option<String>) -> i32 {
+        let undo = parsed.has("undo");
+        if parsed.has("json") {
+            self.print_json(preview);
+        } else {
+            self.print_load(preview.as_deref());
+            if !undo {
+                let is_dry_run = preview.is_some();
+                self.print_advice(is_dry_run);
+            }
+        }
+
+        let is_drained = self.is_safe_to_stop() && !self.has_unwanted_replicas;
+        if undo || is_drained { 0 } else { FAILED }
+    }
+
+    fn print_json(&self, preview: Option<String>) {
+        let harm: Vec<_> = self.harm.iter().map(ToString::to_string).collect();
+        let mut result = json!({
+            "broker": self.broker,
+            "leads": self.leaderships,
+            "replicas": self.replicas,
+            "safe": self.is_safe_to_stop(),
+            "stuck": self.stuck,
+            "harm": harm,
+        });
         if let Some(text) = preview {
             result["preview"] = text.into();
         }
         say(&format!("{result}\n"));
-        return code;
     }
 
-    let led = counted(leads, "partition");
-    let replica_count = counted(replicas, "replica");
-    say(&match &preview {
-        Some(text) => format!("{text}\nthen it would lead {led} and have {replica_count}\n"),
-        None => format!("broker {id} leads {led} and has {replica_count}\n"),
-    });
-    if undo {
-        return code;
+    /// Prints what the broker leads and has, or would after the steps in `preview`.
+    fn print_load(&self, preview: Option<&str>) {
+        let id = self.broker;
+        let partitions = counted(self.leaderships, "partition");
+        let replicas = counted(self.replicas, "replica");
+        say(&match preview {
+            Some(text) => format!("{text}\nthen it would lead {partitions} and have {replicas}\n"),
+            None => format!("broker {id} leads {partitions} and has {replicas}\n"),
+        });
     }
 
-    let (safe, not_safe) = match preview {
-        Some(_) => ("it would be safe to stop it\n", "it would not be safe to stop it:\n"),
-        None => {
-            ("it is safe to stop it; --undo gives its share back\n", "it is not safe to stop it:\n")
+    /// Prints why the broker is not empty, if it should be, and whether it is safe to stop it.
+    fn print_advice(&self, is_dry_run: bool) {
+        if self.stuck > 0 {
+            let count = counted(self.stuck, "replica");
+            say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
+        } else if self.has_unwanted_replicas {
+            say("it is not empty yet: run this command again\n");
         }
-    };
-    if stuck > 0 {
-        let count = counted(stuck, "replica");
-        say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
-    }
-    if !is_emptied && stuck == 0 {
-        say("it is not empty yet: run this command again\n");
-    }
-    if is_safe {
-        say(safe);
-        return code;
+
+        if self.is_safe_to_stop() {
+            say(if is_dry_run {
+                "it would be safe to stop it\n"
+            } else {
+                "it is safe to stop it; --undo gives its share back\n"
+            });
+        } else {
+            say(if is_dry_run {
+                "it would not be safe to stop it:\n"
+            } else {
+                "it is not safe to stop it:\n"
+            });
+            self.print_dangers();
+        }
     }
 
-    say(not_safe);
-    for item in harm.iter().take(LISTED_MAX) {
-        say(&format!("  {item}\n"));
+    /// Prints the reasons why it is not safe to stop the broker.
+    fn print_dangers(&self) {
+        for item in self.harm.iter().take(LISTED_MAX) {
+            say(&format!("  {item}\n"));
+        }
+        if self.harm.len() > LISTED_MAX {
+            say(&format!("  and {} more: --json has all\n", self.harm.len() - LISTED_MAX));
+        }
+        if self.lacks_controller {
+            say("  no controller is active\n");
+        } else if self.harm.is_empty() {
+            say("  it still leads partitions: run this command again\n");
+        }
     }
-    if harm.len() > LISTED_MAX {
-        say(&format!("  and {} more: --json has all\n", harm.len() - LISTED_MAX));
-    }
-    if seen.lacks_controller() {
-        say("  no controller is active\n");
-    } else if harm.is_empty() {
-        say("  it still leads partitions: run this command again\n");
-    }
-    FAILED
 }

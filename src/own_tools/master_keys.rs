@@ -70,6 +70,18 @@ async fn wrap(settings: &Settings, key: &[u8]) -> Result<String, String> {
     }
 }
 
+/// Escapes the characters that have a meaning in a properties file.
+fn escape_property_name(name: &str) -> String {
+    let mut escaped = String::new();
+    for letter in name.chars() {
+        if " =:#!\\".contains(letter) {
+            escaped.push('\\');
+        }
+        escaped.push(letter);
+    }
+    escaped
+}
+
 /// Wraps each key of the key file `from`, and writes the wrapped keys into the new file `to`. Then
 /// reads that file back, and fails unless it gives the same keys.
 async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure> {
@@ -80,14 +92,7 @@ async fn wrap_file(from: &str, to: &str, parsed: &Parsed) -> Result<i32, Failure
     for (name, key) in &keys {
         let key = key.as_ref().map_err(|error| Failure::new(error.to_string()))?;
         let wrapped = wrap(&settings, key).await.map_err(Failure::new)?;
-        for letter in name.chars() {
-            // These characters have a meaning in a properties file, and must be escaped in a name.
-            if " =:#!\\".contains(letter) {
-                text.push('\\');
-            }
-            text.push(letter);
-        }
-        text.push_str(&format!(" = {wrapped}\n"));
+        text.push_str(&format!("{} = {wrapped}\n", escape_property_name(name)));
     }
 
     create_private_file(to, &text)

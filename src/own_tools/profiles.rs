@@ -122,9 +122,9 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
         path: path.display().to_string(),
         properties: properties_from_options(parsed, brokers)?,
     };
-    // Check the properties before writing them. `true` says that the file will be private, so that
-    // it may have secrets.
-    profile.check(true).map_err(|(_, why)| Failure::new(why))?;
+    // The file will be private, so it may have secrets.
+    let is_private = true;
+    profile.check(is_private).map_err(|(_, why)| Failure::new(why))?;
 
     let text = encode_properties(&profile.properties);
     let written = std::fs::create_dir_all(&folder).and_then(|()| {
@@ -249,7 +249,8 @@ async fn test(name: &str) -> Result<(), Failure> {
     if let Some(brokers) = property(&profile.properties, BROKERS) {
         let mut cluster =
             tool::cluster(brokers, &profile.properties, "profiles")?.within(ANSWER_MAX);
-        let metadata = cluster.metadata(None, false).await?;
+        let may_create = false;
+        let metadata = cluster.metadata(None, may_create).await?;
         // Connect to each broker: the bootstrap address can work while the advertised ones do not.
         for broker in &metadata.brokers {
             cluster.node(broker.node_id).await.map_err(|error| {

@@ -49,12 +49,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     // answers.
     cluster.any().await?;
     if parsed.has("cancel") {
-        let (count, still_moving) = moving::cancel(cluster).await?;
-        say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
-        for partition in &still_moving {
-            say(&format!("{partition} keeps moving: too few of its former replicas are in sync\n"));
-        }
-        return Ok(if still_moving.is_empty() { 0 } else { FAILED });
+        return cancel_moves(cluster).await;
     }
     // `--wait` alone follows the moves that are under way, and then removes all throttles.
     if parsed.has("wait") && !parsed.has("execute") {
@@ -128,6 +123,16 @@ fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result
     Ok(Plan { targets, stuck: Default::default() })
 }
 
+/// Runs `--cancel`, and returns the exit code. It is a failure if any partition keeps moving.
+async fn cancel_moves(cluster: &mut Cluster) -> Result<i32, Failure> {
+    let (count, still_moving) = moving::cancel(cluster).await?;
+    say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
+    for partition in &still_moving {
+        say(&format!("{partition} keeps moving: too few of its former replicas are in sync\n"));
+    }
+    Ok(if still_moving.is_empty() { 0 } else { FAILED })
+}
+
 /// Refuses requests that the planner cannot fulfil. `goal.onto` are the brokers of `--add`, and
 /// `goal.off` those of `--remove`.
 fn check(layout: &Layout, goal: &Goal) -> Result<(), Failure> {
@@ -187,9 +192,11 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     let cost = Cost::new(layout, &plan.targets);
     let changing = counted(plan.targets.len(), "partition");
     let moving = counted(cost.replicas, "replica");
-    let time = rate.map(|rate| format!(", at least {}", units::span(cost.time_ms(rate))));
     let bytes = units::size(cost.bytes);
-    let time = time.unwrap_or_default();
+    let time = match rate {
+        Some(rate) => format!(", at least {}", units::span(cost.time_ms(rate))),
+        None => String::new(),
+    };
     let _ = writeln!(text, "to change: {changing}; to move: {moving}, {bytes}{time}\n");
 
     text.push_str(&load_table(layout, plan));

@@ -37,21 +37,21 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         ));
     }
 
-    let seen = look::before_stop(cluster).await?;
-    if seen.active().is_none() {
+    let state = look::before_stop(cluster).await?;
+    if state.active().is_none() {
         // Refuse to roll: only the active controller can list the other controllers, so they would be skipped.
         return Err(Failure::new("no controller is active, and nothing was restarted"));
     }
-    let layout = layout_of(&seen);
+    let layout = layout_of(&state);
     let mut remaining = rolling::members(parsed, cluster, &layout).await?;
     // Fill in the template for every node now, so that a mistake shows before the first restart.
     for member in &remaining {
         order::command(template, member).map_err(Failure::misread)?;
     }
-    let harm = Harm::assess(&seen, &layout, &remaining);
+    let harm = Harm::assess(&state, &layout, &remaining);
     // A dry run only prints the plan.
     if parsed.has("dry-run") {
-        return Ok(rehearse(parsed, &seen, remaining, &harm));
+        return Ok(rehearse(parsed, &state, remaining, &harm));
     }
 
     let accepts_harm = parsed.has("accept-harm");
@@ -87,24 +87,24 @@ fn rehearse(parsed: &Parsed, seen: &ClusterState, left: Vec<Member>, harm: &Harm
     if verdict.is_none() || only_lists { 0 } else { FAILED }
 }
 
-/// Restarts the nodes in `left`, and moves each to `done` once it is back. Stops at the first
+/// Restarts the `remaining` nodes, and moves each to `done` once it is back. Stops at the first
 /// problem, which is the error.
 async fn restart_all(
     watcher: &mut Watcher<'_>,
     template: &str,
     accepts_harm: bool,
-    left: &mut Vec<Member>,
+    remaining: &mut Vec<Member>,
     done: &mut Vec<NodeId>,
 ) -> Result<(), String> {
     loop {
-        let seen = watcher.await_healthy().await?;
+        let state = watcher.await_healthy().await?;
         // The active controller goes last, and may have changed.
-        let Some(index) = order::next(left, seen.active()) else { return Ok(()) };
-        let member = &left[index];
+        let Some(index) = order::next(remaining, state.active()) else { return Ok(()) };
+        let member = &remaining[index];
 
         // Assess the harm again before each restart, because a roll may last for hours, in which
         // topics are created and changed.
-        let harm = Harm::assess(&seen, &layout_of(&seen), std::slice::from_ref(member));
+        let harm = Harm::assess(&state, &layout_of(&state), std::slice::from_ref(member));
         harm.refuse_unless(accepts_harm).map_err(|failure| failure.why)?;
 
         let Member { id, host, .. } = member;
@@ -114,7 +114,7 @@ async fn restart_all(
         let took = report::since(began);
         complain(&format!("node {id} is back after {took}, and everything is in sync\n"));
         done.push(*id);
-        left.remove(index);
+        remaining.remove(index);
     }
 }
 

@@ -88,7 +88,7 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     if values.is_empty() {
         return Err(wrong("it has no values: write one in each line"));
     }
-    // The values travel in one order, and may fill at most half of it.
+    // All values go to the broker in one `Order`, and may fill at most half of its size limit.
     if encode(&values).len() > ORDER_BYTES_MAX / 2 {
         return Err(wrong(&format!(
             "its values may have at most {} bytes: divide them among several runs",
@@ -139,7 +139,9 @@ async fn order(
             match tables::order(cluster, broker, name, &order).await {
                 Ok(Some(outcome)) => {
                     say(&outcome.map_err(Failure::new)?);
-                    say(if is_change && !executes { UNCHANGED } else { "" });
+                    if is_change && !executes {
+                        say(UNCHANGED);
+                    }
                     return Ok(0);
                 }
                 // The broker is still working on it.

@@ -6,7 +6,7 @@
 //!
 //! A backup file's offset range covers only batches that were fetched, so a later backup fetches all other offsets.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use super::encrypted;
 use super::manifest::{File, Partition};
 use super::place::Place;
 use super::progress::Progress;
-use super::reading::{FETCH_BYTES, Reader, fingerprint, is_out_of_range, offset};
+use super::reading::{FETCH_BYTES, Fetched, Reader, fingerprint, is_out_of_range, offset};
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
@@ -33,21 +33,21 @@ const FILE_BYTES: usize = 16 << 20;
 pub(super) struct PartitionBackup<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) place: &'a Place,
-    pub(super) at: &'a TopicPartition,
-    /// The folder for the partition's files, and the backup's name.
+    pub(super) partition: &'a TopicPartition,
+    /// The folder for the partition's files.
     pub(super) folder: &'a str,
-    pub(super) backup: &'a str,
+    pub(super) backup_name: &'a str,
     /// The progress file; none if no later backup may reuse this partition's files.
     pub(super) progress: Option<&'a mut Progress>,
     pub(super) is_compacted: bool,
     /// Whether to fail at a record whose header says that its fields are masked.
     pub(super) refuses_masked: bool,
     /// The master keys, and the name of the key for this partition's files.
-    pub(super) master: Option<(&'a MasterKeys, &'a str)>,
+    pub(super) master_key: Option<(&'a MasterKeys, &'a str)>,
     pub(super) tell: &'a mut dyn FnMut(String),
 }
 
-impl PartitionBackup<'_> {
+impl<'a> PartitionBackup<'a> {
     /// Copies the committed records that the `files` of earlier backups lack. Returns the partition's
     /// entry for the manifest, with both the reused files and the new ones.
     ///
@@ -57,26 +57,38 @@ impl PartitionBackup<'_> {
         mut files: Vec<File>,
         saved_end: Option<Offset>,
     ) -> Result<Partition, Exception> {
-        let partition = self.at;
-        let start = offset(self.cluster, partition, EARLIEST).await?;
-        let mut end = offset(self.cluster, partition, LATEST).await?;
-        // Warn if retention has deleted records that the previous backup had not reached.
+        let start = offset(self.cluster, self.partition, EARLIEST).await?;
+        let end = offset(self.cluster, self.partition, LATEST).await?;
+        // Retention may have deleted records that the previous backup had not reached.
         if let Some(saved_end) = saved_end.max(files.last().map(|last| last.until)) {
-            self.tell_deleted(saved_end, start);
+            self.report_if_deleted(saved_end, start);
         }
 
         // Drop the files whose records the partition has deleted. Reuse the others only if they still
         // match the partition, and otherwise copy everything again.
         files.retain(|file| file.until > start);
-        let mut reader = Reader::new(partition);
+        let mut reader = Reader::new(self.partition);
         if !self.can_reuse(&mut reader, &files, start..end).await? {
             files = Vec::new();
-            reader = Reader::new(partition);
+            // A reader checks each fetch against the batch before it, which must be forgotten.
+            reader = Reader::new(self.partition);
         }
 
-        // `pending` collects the batches for the next file.
-        let mut next = files.last().map_or(start, |last| last.until);
-        let mut pending = Pending { from: next, ..Pending::default() };
+        let resume_at = files.last().map_or(start, |last| last.until);
+        let end = self.copy_range(reader, resume_at..end, &mut files).await?;
+        Ok(Partition { start, end, files })
+    }
+
+    /// Copies the committed records at `offsets` into new files, and adds these to `files`. Returns
+    /// the end of the copied range, which in a compacted topic may lie beyond `offsets`.
+    async fn copy_range(
+        &mut self,
+        mut reader: Reader<'a>,
+        offsets: Range<Offset>,
+        files: &mut Vec<File>,
+    ) -> Result<Offset, Exception> {
+        let Range { start: mut next, mut end } = offsets;
+        let mut next_file = Pending::starting_at(next);
         while next < end {
             match reader.fetch(self.cluster, next, FETCH_BYTES).await {
                 Ok(fetched) => {
@@ -84,48 +96,44 @@ impl PartitionBackup<'_> {
                     // value in favour of a newer one beyond `end`. Read on to the partition's
                     // present end, or the backup would have no value for that key.
                     if self.is_compacted && fetched.has_holes {
-                        end = end.max(fetched.end);
+                        end = end.max(fetched.last_stable_offset);
                     }
-                    next = pending.add_records(&fetched.chunk, end)?;
-                    if pending.is_masked && self.refuses_masked {
-                        return Err(masked_refusal(&partition.topic).into());
+                    next = next_file.add_records(&fetched.chunk, end)?;
+                    if next_file.is_masked && self.refuses_masked {
+                        return Err(masked_refusal(&self.partition.topic).into());
                     }
-                    // A file's range covers only fetched batches. A response without a `first`
-                    // batch only reports a gap, and does not extend the range.
-                    // `is_planted` switches on a deliberate bug, which the simulator must find.
-                    if fetched.first.is_some() || faults::is_planted("backup-skips-empty-answer") {
-                        pending.until = next.min(end);
-                    }
+                    next_file.extend_range(&fetched, next.min(end));
                 }
                 Err(error) if is_out_of_range(&error) => {
-                    // Retention may have overtaken the backup. If so, go on at the new log start.
-                    let log_start = offset(self.cluster, partition, EARLIEST).await?;
-                    let first = next_after_gap(partition, next, log_start)?;
-                    self.tell_deleted(next, first.min(end));
-                    next = first;
-                    reader = Reader::new(partition);
+                    // Retention may have overtaken the backup. If so, go on at the new log start,
+                    // with a reader that does not expect to continue the last batch.
+                    let log_start = offset(self.cluster, self.partition, EARLIEST).await?;
+                    let resume_at = next_after_gap(self.partition, next, log_start)?;
+                    self.report_if_deleted(next, resume_at.min(end));
+                    next = resume_at;
+                    reader = Reader::new(self.partition);
                 }
                 Err(error) => return Err(error.into()),
             }
 
-            // Write a file when enough batches are collected, or when the last one has arrived.
-            if pending.bytes.len() >= FILE_BYTES || (next >= end && !pending.bytes.is_empty()) {
-                let following = Pending { from: next, ..Pending::default() };
-                let finished = std::mem::replace(&mut pending, following);
+            let is_full = next_file.bytes.len() >= FILE_BYTES;
+            let has_last_batch = next >= end && !next_file.bytes.is_empty();
+            if is_full || has_last_batch {
+                let finished = std::mem::replace(&mut next_file, Pending::starting_at(next));
                 files.push(self.store(finished).await?);
                 // Record the file, so that the next backup can reuse it if this one is interrupted.
                 if let Some(progress) = &mut self.progress {
-                    progress.add(self.place, self.folder, &files).await;
+                    progress.add(self.place, self.folder, files).await;
                 }
             }
         }
-        Ok(Partition { start, end, files })
+        Ok(end)
     }
 
     /// Reports that the offsets `from..until` were deleted before they were copied, if there are any.
-    fn tell_deleted(&mut self, from: Offset, until: Offset) {
+    fn report_if_deleted(&mut self, from: Offset, until: Offset) {
         if from < until {
-            let partition = self.at;
+            let partition = self.partition;
             let last = until - 1;
             (self.tell)(format!(
                 "{partition}: offsets {from} to {last} were deleted before they could be backed up"
@@ -138,7 +146,7 @@ impl PartitionBackup<'_> {
         &mut self,
         reader: &mut Reader<'_>,
         files: &[File],
-        log_range: std::ops::Range<Offset>,
+        log_range: Range<Offset>,
     ) -> Result<bool, Exception> {
         let Some(last) = files.last() else { return Ok(true) };
         if last.last < log_range.start {
@@ -152,7 +160,7 @@ impl PartitionBackup<'_> {
         } else {
             return Ok(true);
         };
-        (self.tell)(format!("{} is copied again as a whole: {problem}", self.at));
+        (self.tell)(format!("{} is copied again as a whole: {problem}", self.partition));
         Ok(false)
     }
 
@@ -182,21 +190,21 @@ impl PartitionBackup<'_> {
     /// entry for the manifest.
     async fn store(&self, pending: Pending) -> Result<File, Exception> {
         let Pending { bytes, from, until, last, epoch, is_masked } = pending;
-        let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup);
+        let name = format!("records/{}/{from:020}.{}.log", self.folder, self.backup_name);
         let mut bytes = Bytes::from(bytes);
 
         // The checksum of the last record lets the next backup check that the partition still has
         // it. A chunk that is positioned at the offset `last` yields that record first.
         let mut last_crc = None;
-        Chunk::new(self.at.clone(), last, bytes.clone()).records(|_, record| {
+        Chunk::new(self.partition.clone(), last, bytes.clone()).records(|_, record| {
             last_crc = Some(fingerprint(record));
             ControlFlow::Break(())
         })?;
 
         // The manifest gets the key of the file, wrapped by the master key.
         let mut key = None;
-        if let Some((keys, master)) = self.master {
-            let (stored, wrapped) = encrypted::encrypt(keys, master, &name, &bytes)?;
+        if let Some((keys, key_name)) = self.master_key {
+            let (stored, wrapped) = encrypted::encrypt(keys, key_name, &name, &bytes)?;
             bytes = stored.into();
             key = Some(wrapped);
         }
@@ -256,6 +264,19 @@ struct Pending {
 }
 
 impl Pending {
+    fn starting_at(from: Offset) -> Self {
+        Self { from, ..Self::default() }
+    }
+
+    /// Extends the file's offset range to `until`, unless `fetched` only reports a gap. The range
+    /// covers only fetched batches, so that a later backup asks for all other offsets again.
+    fn extend_range(&mut self, fetched: &Fetched, until: Offset) {
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        if fetched.first_header.is_some() || faults::is_planted("backup-skips-empty-answer") {
+            self.until = until;
+        }
+    }
+
     /// Adds the committed records of `chunk` before `end` to the next backup file. They are put
     /// into batches with the same boundaries and compression as their originals, but without
     /// producer ids and sequence numbers. Returns the offset to continue from.

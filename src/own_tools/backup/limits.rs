@@ -82,6 +82,7 @@ impl<'a> Limits<'a> {
 
         // `inherited` has the values that the topic took from its old cluster's defaults. Set them on
         // the topic where this cluster's default is a lower limit, or another type of timestamp.
+        // A limit of -1 counts as the highest.
         for (name, value) in &topic.inherited {
             let Some(current) = limits.present.get(name) else { continue };
             let is_other_timestamp_type = name == TIMESTAMPS && current != value;
@@ -101,6 +102,7 @@ impl<'a> Limits<'a> {
             .iter()
             .map(|partition| partition.files.iter().map(|file| file.bytes).sum());
         let largest: u64 = sizes.max().unwrap_or(0);
+        // The backup's size is known in advance, so the limit needs no room beyond it.
         let margin = 0;
         limits.raise_retention(RETENTION_BYTES, i64::try_from(largest).unwrap_or(i64::MAX), margin);
         limits

@@ -125,17 +125,17 @@ pub(super) async fn check(
     }
     let masked: Vec<_> = topics.iter().copied().filter(|topic| is_masked(topic)).collect();
     let Some(first_masked) = masked.first() else { return Ok(()) };
-    let name = registry_topic(cluster).await;
+    let registry_name = registry_topic(cluster).await;
     let refusal = |topic: &Topic, why: String| {
         Exception::plain(format!(
-            "nothing is restored: {} has masked fields, which every reader might see, because {why}.\nRestore {name} \
+            "nothing is restored: {} has masked fields, which every reader might see, because {why}.\nRestore {registry_name} \
              too, or import the schemas with their ids. --trust-schemas restores all the same",
             topic.name
         ))
     };
 
     // The schema registry as the backup has it, if the backup includes the registry's topic.
-    let saved = saved_registry(place, manifest, &name, wanted).await?;
+    let saved = saved_registry(place, manifest, &registry_name, wanted).await?;
 
     // The needed schemas are those that the manifest lists, or else those in the backup's registry.
     let needed = match (&manifest.schemas, &saved) {
@@ -150,20 +150,20 @@ pub(super) async fn check(
     };
 
     // Compare with the registry that the cluster will have: the restored one, or else its own.
-    let restores_registry = topics.iter().any(|topic| topic.name == name);
+    let restores_registry = topics.iter().any(|topic| topic.name == registry_name);
     let state = match saved {
         Some(restored) if restores_registry => restored,
-        _ => registry(cluster)
-            .await
-            .map_err(|error| refusal(first_masked, format!("{name} cannot be read: {error}")))?,
+        _ => registry(cluster).await.map_err(|error| {
+            refusal(first_masked, format!("{registry_name} cannot be read: {error}"))
+        })?,
     };
 
     // The manifest may list subjects for topics that are not being restored. Those do not matter.
-    for (subject, lines) in state.lacking(needed) {
+    for (subject, missing_versions) in state.lacking(needed) {
         if let Some(topic) = masked.iter().find(|topic| is_needed(&[topic], &subject))
-            && let Some(line) = lines.first()
+            && let Some(missing) = missing_versions.first()
         {
-            return Err(refusal(topic, format!("the registry would lack {line}")));
+            return Err(refusal(topic, format!("the registry would lack {missing}")));
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use vltava_client::partition::Target;
 use vltava_client::{ClientError, Cluster, Connection, fetch};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicPartition};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::records::{BatchHeader, Record, checksum, checksum_of, split};
 use vltava_runtime::faults;
 
@@ -22,25 +22,35 @@ const READ_COMMITTED: i8 = 1;
 
 /// Fetches one partition, and checks for gaps and truncation.
 pub(super) struct Reader<'a> {
-    at: &'a TopicPartition,
-    /// The epoch of the leader that sent the last batch, and the leader epoch in that batch.
-    last: Option<(LeaderEpoch, LeaderEpoch)>,
+    partition: &'a TopicPartition,
+    /// The epochs of the batch that the next fetch continues, if there is one.
+    last_batch: Option<BatchEpochs>,
+}
+
+/// The leader epochs of a fetched batch. After a change of leader, the next fetch sends
+/// `written_in`, by which the new leader detects that its log has diverged.
+#[derive(Clone, Copy)]
+struct BatchEpochs {
+    /// The epoch of the leader that sent the batch.
+    fetched_in: LeaderEpoch,
+    /// The leader epoch in the batch's header.
+    written_in: LeaderEpoch,
 }
 
 /// The result of a fetch. It always advances beyond the fetch offset.
 pub(super) struct Fetched {
     pub(super) chunk: Chunk,
     /// The header of the first batch. Without one, the chunk's position is the end of a gap.
-    pub(super) first: Option<BatchHeader>,
+    pub(super) first_header: Option<BatchHeader>,
     /// Whether the fetched batches have offset gaps, as after a compaction.
     pub(super) has_holes: bool,
     /// The end offset of the partition's committed records at the time of the fetch.
-    pub(super) end: Offset,
+    pub(super) last_stable_offset: Offset,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) const fn new(at: &'a TopicPartition) -> Self {
-        Self { at, last: None }
+    pub(super) const fn new(partition: &'a TopicPartition) -> Self {
+        Self { partition, last_batch: None }
     }
 
     /// Fetches the batches from `from` on, continuing the previous fetch. A log that has lost the batches already read
@@ -51,7 +61,7 @@ impl<'a> Reader<'a> {
         from: Offset,
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
-        at_leader(cluster, self.at, async |cluster, leader| {
+        at_leader(cluster, self.partition, async |cluster, leader| {
             self.fetch_once(cluster, leader, from, bytes_max).await
         })
         .await
@@ -67,74 +77,76 @@ impl<'a> Reader<'a> {
         bytes_max: i32,
     ) -> Result<Fetched, ClientError> {
         let version = connection.version_up_to::<FetchRequest>(VERSION_MAX)?;
-        // Use the leader epoch only with a version that can detect a diverging log.
-        let epoch = if version == VERSION_MAX { cluster.leader_epoch(self.at) } else { NONE };
+        let detects_divergence = version == VERSION_MAX;
+        let epoch = if detects_divergence { cluster.leader_epoch(self.partition) } else { NONE };
         let mut request = self.request(from, bytes_max, epoch);
-        // Ask the leader to say where the gap ends, should it have no records at `from`.
+        // Add the field that makes the leader say where the gap ends, if it has no records at `from`.
         gap::ask(&mut request, version);
 
         let mut partitions = fetch::partitions(connection.send(&request, version).await?)?;
         // A throttled client gets a response without partitions.
         let mut response = partitions.pop().ok_or_else(|| self.no_records_error(from))?;
         ClientError::check(response.error_code, None)?;
-        // The new leader lacks records that were read from the previous one.
+        // A new leader may lack records that were read from the previous one. Report that as out of
+        // range, so that callers have one error for a log that has lost records.
         if response.diverging_epoch.end_offset >= 0 {
             return Err(ClientError::Api(ErrorCode::OffsetOutOfRange.into()));
         }
 
         let records = response.records.take().unwrap_or_default();
-        let end = response.last_stable_offset;
+        let last_stable_offset = response.last_stable_offset;
         if records.is_empty() {
-            // `is_planted` switches on a deliberate bug, which the simulator must find.
-            let next = if faults::is_planted("backup-skips-empty-answer") {
-                end
-            } else {
-                gap::next_offset(connection, self.at, from..end, &response).await?
-            };
-            if next <= from {
-                return Err(self.no_records_error(from));
-            }
-            // Forget the epochs of the last batch, so that the next fetch, which begins after the
-            // gap, is not checked for divergence against that batch.
-            self.last = None;
-            let chunk = Chunk::new(self.at.clone(), next, records);
-            return Ok(Fetched { chunk, first: None, has_holes: true, end });
+            let gap_end = self.skip_gap(connection, from, &response).await?;
+            let chunk = Chunk::new(self.partition.clone(), gap_end, records);
+            return Ok(Fetched { chunk, first_header: None, has_holes: true, last_stable_offset });
         }
 
-        // The response may end with a truncated batch, which is ignored.
-        let mut next = from;
-        let mut has_holes = false;
-        let mut first = None;
-        for batch in split(&records).map_while(Result::ok) {
-            let header = batch.header();
-            first = first.or(Some(*header));
-            // Offsets are missing, as after a compaction, if the batch begins later than expected,
-            // or if it has fewer records than offsets. It spans `last_offset_delta + 1` offsets.
-            has_holes |=
-                header.base_offset > next || header.records_count <= header.last_offset_delta;
-            next = next.max(header.next_offset());
-            // After a change of leader, the next fetch sends this batch's epoch, by which the new
-            // leader detects that its log has diverged.
-            self.last = Some((epoch, header.partition_leader_epoch));
+        let BatchScan { first_header, last_header, has_holes } = scan_batches(&records, from);
+        if let Some(header) = last_header {
+            let written_in = header.partition_leader_epoch;
+            self.last_batch = Some(BatchEpochs { fetched_in: epoch, written_in });
         }
 
-        // The chunk skips the records of aborted transactions. If its whole batches do not get
-        // past `from`, this fetch has made no progress.
-        let chunk =
-            Chunk::new(self.at.clone(), from, records).without(response.aborted_transactions);
-        if chunk.end()? > from {
-            Ok(Fetched { chunk, first, has_holes, end })
+        // The chunk skips the records of aborted transactions.
+        let chunk = Chunk::new(self.partition.clone(), from, records)
+            .without(response.aborted_transactions);
+        let has_advanced = chunk.end()? > from;
+        if !has_advanced {
+            return Err(self.no_records_error(from));
+        }
+        Ok(Fetched { chunk, first_header, has_holes, last_stable_offset })
+    }
+
+    /// Returns the end of the gap at `from`, for a `response` without records. Fails unless the
+    /// leader confirms that there is a gap.
+    async fn skip_gap(
+        &mut self,
+        connection: &Connection,
+        from: Offset,
+        response: &PartitionData,
+    ) -> Result<Offset, ClientError> {
+        let end = response.last_stable_offset;
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        let gap_end = if faults::is_planted("backup-skips-empty-answer") {
+            end
         } else {
-            Err(self.no_records_error(from))
+            gap::next_offset(connection, self.partition, from..end, response).await?
+        };
+        if gap_end <= from {
+            return Err(self.no_records_error(from));
         }
+
+        // The next fetch begins after the gap, so it cannot be checked against the last batch.
+        self.last_batch = None;
+        Ok(gap_end)
     }
 
     fn request(&self, from: Offset, bytes_max: i32, leader_epoch: LeaderEpoch) -> FetchRequest {
         // The log can only diverge after a change of leader.
-        let last = self.last.filter(|(leader, _)| *leader < leader_epoch);
+        let last_batch = self.last_batch.filter(|batch| batch.fetched_in < leader_epoch);
         let (topic, mut partition) =
-            Target::from(self.at).in_epoch(leader_epoch).read_from(from, bytes_max);
-        partition.last_fetched_epoch = last.map_or(NONE, |(_, batch)| batch);
+            Target::from(self.partition).in_epoch(leader_epoch).read_from(from, bytes_max);
+        partition.last_fetched_epoch = last_batch.map_or(NONE, |batch| batch.written_in);
         FetchRequest {
             max_wait_ms: 500,
             min_bytes: 1,
@@ -146,9 +158,37 @@ impl<'a> Reader<'a> {
 
     /// The retriable error for a fetch that returned no records.
     fn no_records_error(&self, from: Offset) -> ClientError {
-        let why = format!("the leader of {} sends no records from offset {from} on", self.at);
+        let why =
+            format!("the leader of {} sends no records from offset {from} on", self.partition);
         ClientError::Api(ApiError::new(ErrorCode::ReplicaNotAvailable, why))
     }
+}
+
+/// What the headers of the batches in a fetch response show.
+#[derive(Default)]
+struct BatchScan {
+    first_header: Option<BatchHeader>,
+    last_header: Option<BatchHeader>,
+    /// Whether offsets are missing, as after a compaction.
+    has_holes: bool,
+}
+
+/// Reads the headers of `records`, which were fetched at the offset `from`. Ignores a truncated
+/// batch at the end.
+fn scan_batches(records: &[u8], from: Offset) -> BatchScan {
+    let mut scan = BatchScan::default();
+    let mut expected_offset = from;
+    for batch in split(records).map_while(Result::ok) {
+        let header = batch.header();
+        scan.first_header = scan.first_header.or(Some(*header));
+        scan.last_header = Some(*header);
+
+        // A batch spans `last_offset_delta + 1` offsets.
+        let lacks_records = header.records_count <= header.last_offset_delta;
+        scan.has_holes |= header.base_offset > expected_offset || lacks_records;
+        expected_offset = expected_offset.max(header.next_offset());
+    }
+    scan
 }
 
 pub(super) fn is_out_of_range(error: &ClientError) -> bool {

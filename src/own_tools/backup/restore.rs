@@ -59,8 +59,8 @@ pub(super) struct Wanted {
 /// Restores the selected topics of `manifest`, the offsets of their groups and, in a restore of
 /// everything, the ACLs and quotas. `tell` receives an output line for each topic and group.
 ///
-/// A failure of the ACLs, of a group's offsets or of a topic's last settings does not stop the
-/// restore, but is reported at the end.
+/// A failure of the ACLs, of a group's offsets or of the settings that a topic gets after its
+/// records, such as its guards, does not stop the restore, but is reported at the end.
 pub(super) async fn restore(
     cluster: &mut Cluster,
     place: &Place,
@@ -82,8 +82,8 @@ pub(super) async fn restore(
     for topic in topics {
         let filled =
             restore_records(cluster, place, topic, wanted, &mut new_offsets, &mut tell).await;
-        // A failure to write records ends the restore, with the advice to delete its topics.
-        let final_settings = filled.map_err(unfinished)?;
+        // A failure to write records ends the restore.
+        let final_settings = filled.map_err(with_advice_to_delete)?;
         if let Err(error) = limits::alter(cluster, &topic.name, &final_settings).await {
             tell(format!(
                 "{}: {} cannot be set: {error}",
@@ -98,6 +98,7 @@ pub(super) async fn restore(
     for (group, positions) in &manifest.groups {
         match commit(cluster, group, positions, &new_offsets).await {
             Ok(true) => tell(format!("{group}: committed offsets")),
+            // The group has no offset in a restored partition.
             Ok(false) => {}
             // The group may have members already. Continue with the other groups.
             Err(error) => {
@@ -268,8 +269,8 @@ pub(super) async fn create(
             for topic in cluster.ask(&request).await?.topics {
                 let created = ClientError::check(topic.error_code, topic.error_message)
                     .map_err(|error| not_created(&topic.name, &error.to_string()));
-                // In the second pass some topics may exist already, and the error must say so.
-                if validate_only { created? } else { created.map_err(unfinished)? }
+                // The second pass may have created other topics before this one failed.
+                if validate_only { created? } else { created.map_err(with_advice_to_delete)? }
             }
         }
     }
@@ -337,7 +338,7 @@ fn adapt_setting(name: &str, value: &str, factor: i16) -> String {
 }
 
 /// The error of a restore that ends before all records are restored.
-fn unfinished(thrown: Exception) -> Exception {
+fn with_advice_to_delete(thrown: Exception) -> Exception {
     let message = format!(
         "{}\nThe topics of the backup are not complete. Delete those that were created before you restore it again.",
         thrown.message

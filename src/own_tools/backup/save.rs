@@ -100,7 +100,6 @@ pub(super) async fn save(
     tell: &mut dyn FnMut(String),
 ) -> Result<Saved, Exception> {
     let mut names = place.backups().await?;
-    // A backup is named after its time, and the names are sorted.
     if names.contains(&order.name) {
         return Err(Exception::plain(format!(
             "there is a backup {} already: is the clock right?",
@@ -108,6 +107,7 @@ pub(super) async fn save(
         )));
     }
 
+    // A backup is named after its time, and the names are sorted, so the last is the latest.
     let previous_name = names.pop();
     let previous = match &previous_name {
         Some(name) => place.find(name).await?.unwrap_or_default(),
@@ -215,29 +215,34 @@ struct Saver<'a> {
 }
 
 impl Saver<'_> {
-    /// Saves the offsets, the topics, the ACLs and the quotas, and then writes the manifest.
-    async fn save_all(&mut self) -> Result<Saved, Exception> {
-        let order = self.order;
+    /// Reads the committed offsets of all groups. If groups may be missing from the cluster's list,
+    /// reports that, and takes their offsets from the previous backup.
+    async fn groups_or_previous(&mut self) -> Result<Groups, Exception> {
         let cluster = &mut *self.cluster;
-
-        // Read the committed offsets first, so that the backup has all records below them.
-        //
         // A group is silently missing from the list if it has no coordinator, or if its coordinator
         // cannot read its partition. So wait for the coordinators, and then check that the groups
         // of the previous backup that are not listed are really gone.
         let mut offsets_error = await_coordinators(cluster).await.err();
-        let mut groups = read_groups(cluster, &order.topics).await?;
+        let mut groups = read_groups(cluster, &self.order.topics).await?;
         if offsets_error.is_none() {
             offsets_error = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
         }
-        // If groups may be missing from the list, take their offsets from the previous backup.
+
         if let Some(error) = offsets_error {
             self.unreadable_topics += 1;
             (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
             add_unlisted_groups(&mut groups, &self.previous.groups);
         }
+        Ok(groups)
+    }
 
-        let metadata = admin::topics::metadata_with_hidden(cluster).await?;
+    /// Saves the offsets, the topics, the ACLs and the quotas, and then writes the manifest.
+    async fn save_all(&mut self) -> Result<Saved, Exception> {
+        let order = self.order;
+        // Read the committed offsets first, so that the backup has all records below them.
+        let groups = self.groups_or_previous().await?;
+
+        let metadata = admin::topics::metadata_with_hidden(self.cluster).await?;
         let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
         let mut listed: Vec<_> = metadata.topics.iter().collect();
@@ -252,7 +257,6 @@ impl Saver<'_> {
                 topics.extend(self.topic_or_previous(name, topic).await?);
             }
         }
-        // An empty backup is an error only if the user has selected topics with `--topics`.
         if topics.is_empty() && order.is_chosen && self.unreadable_topics == 0 {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
@@ -324,14 +328,14 @@ impl Saver<'_> {
                 (self.tell)(format!("{name} was deleted during the backup"));
                 return Ok(None);
             }
-            (Err(thrown), _) if is_unreadable(&thrown) => {
+            (Err(error), _) if is_unreadable(&error) => {
                 self.unreadable_topics += 1;
-                (self.tell)(format!("{name} cannot be read: {}", thrown.message));
+                (self.tell)(format!("{name} cannot be read: {}", error.message));
                 let old = self.previous.topic(name, &topic.topic_id.to_string());
                 let Some(old) = old else { return Ok(None) };
                 old.clone()
             }
-            (Err(thrown), _) => return Err(thrown),
+            (Err(error), _) => return Err(error),
         };
 
         let bytes: u64 = saved.files().map(|file| file.bytes).sum();
@@ -340,9 +344,7 @@ impl Saver<'_> {
     }
 
     /// Copies the settings and the records of a topic, and returns its entry for the manifest.
-    ///
-    /// Reuses a partition's files from earlier backups if all are encrypted with the same key, none
-    /// may lack records, and none has masked records that this backup would refuse.
+    /// Each partition reuses the files of earlier backups where it can.
     async fn save_topic(
         &mut self,
         name: &str,
@@ -352,65 +354,54 @@ impl Saver<'_> {
         let is_compacted = saved.is_compacted();
         let key_name = saved.master_key().map(str::to_owned);
         // The files are encrypted only if the topic is, and the user has given the master keys.
-        let master = self.order.keys.as_ref().zip(key_name.as_deref());
-
-        let mut earlier_files =
-            self.previous.topic(name, &saved.id).into_iter().flat_map(Topic::files);
-        let was_encrypted = earlier_files.any(|file| file.key.is_some());
-        if was_encrypted && key_name.is_some() && master.is_none() {
-            return Err(Exception::plain(format!(
-                "the backups of {name} are encrypted: give --encryption-keys"
-            )));
+        let master_key = self.order.keys.as_ref().zip(key_name.as_deref());
+        if key_name.is_some() && master_key.is_none() {
+            self.check_backups_are_unencrypted(&saved)?;
         }
         if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
             (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
         }
 
-        // A masked record is one from which a broker has removed fields. Refuse such records only
-        // in a topic that has masked tags. In any other topic, a producer has passed them on from
-        // elsewhere, and no permission would show more.
-        let refuses_masked = !self.order.allows_masked && tags_in(&saved.configs).next().is_some();
-        // If the user may see all tags, the broker hides nothing from this backup. A record that is
-        // marked as masked was then stored that way, and is accepted.
-        let sees_all = refuses_masked && may_see_all(self.cluster, &saved).await;
+        let masking = MaskedRecords::policy_for(self.cluster, self.order, &saved).await;
 
-        // Whether this backup may reuse the topic's files from earlier ones. That is not so for a
-        // compacted topic, nor without a topic id, since a recreated topic would go unnoticed.
-        let is_shared = !is_compacted && !topic.topic_id.is_zero();
-        let previous = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
-        for (partition, index) in (0..).zip(0..topic.partitions.len()) {
+        // A compacted topic is copied whole. So is a topic without an id, since it could have been
+        // recreated unnoticed.
+        let may_reuse = !is_compacted && !topic.topic_id.is_zero();
+        let previous_partitions =
+            if may_reuse { self.previous.partitions(name, &saved.id) } else { &[] };
+        for (index, partition) in (0..).take(topic.partitions.len()).enumerate() {
             let folder = format!("{}/{partition}", saved.id);
-            if !is_shared {
+            if !may_reuse {
                 self.progress.forget(&folder);
             }
-            let previous = previous.get(index);
+            let previous = previous_partitions.get(index);
             // The files of an interrupted backup take precedence over those of the last complete one.
-            let files = self.progress.files(&folder).or_else(|| Some(previous?.files.clone()));
+            let earlier_files =
+                self.progress.files(&folder).or_else(|| Some(previous?.files.clone()));
+            let file_key = master_key.map(|(_, key_name)| key_name);
+            let reused_files = earlier_files
+                .filter(|files| {
+                    files.iter().all(|file| is_reusable(file, &saved, file_key, masking))
+                })
+                .unwrap_or_default();
 
-            let is_usable = |file: &File| {
-                let key = file.key.as_ref().map(|key| key.master.as_str());
-                key == master.map(|(_, name)| name)
-                    && !saved.may_have_holes(file)
-                    && !(refuses_masked && file.is_masked)
-            };
-            let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
             let backup = PartitionBackup {
                 cluster: self.cluster,
                 place: self.place,
-                at: &TopicPartition::new(name, partition),
+                partition: &TopicPartition::new(name, partition),
                 folder: &folder,
-                backup: &self.order.name,
-                progress: is_shared.then_some(&mut self.progress),
+                backup_name: &self.order.name,
+                progress: may_reuse.then_some(&mut self.progress),
                 is_compacted,
-                refuses_masked: refuses_masked && !sees_all,
-                master,
+                refuses_masked: masking == MaskedRecords::Refused,
+                master_key,
                 tell: self.tell,
             };
-            let copied = backup.copy(files, previous.map(|previous| previous.end)).await?;
+            let copied = backup.copy(reused_files, previous.map(|previous| previous.end)).await?;
             saved.partitions.push(copied);
         }
 
-        if sees_all && saved.files().any(|file| file.is_masked) {
+        if masking == MaskedRecords::AcceptedAsStored && saved.files().any(|file| file.is_masked) {
             // Masked records were accepted because the user could see all tags. Check that again,
             // since the permission or the tags may have changed during the copy.
             let current = describe_topic(self.cluster, name, topic).await?;
@@ -421,6 +412,54 @@ impl Saver<'_> {
         }
         Ok(saved)
     }
+
+    /// Fails if the previous backup has encrypted files of `topic`. A backup without the master keys
+    /// would replace them with unencrypted ones.
+    fn check_backups_are_unencrypted(&self, topic: &Topic) -> Result<(), Exception> {
+        let name = &topic.name;
+        let mut files = self.previous.topic(name, &topic.id).into_iter().flat_map(Topic::files);
+        if files.any(|file| file.key.is_some()) {
+            return Err(Exception::plain(format!(
+                "the backups of {name} are encrypted: give --encryption-keys"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// What a backup does with a topic's records that are marked as masked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MaskedRecords {
+    /// The user allows them, or the topic masks nothing. In the latter case a producer has passed
+    /// them on from elsewhere, and no permission would show more.
+    Allowed,
+    /// The user may see all of the topic's tags, so the broker hides nothing from this backup. Such
+    /// a record was stored with its mark.
+    AcceptedAsStored,
+    /// The broker may have removed fields for this user, so the topic's backup fails.
+    Refused,
+}
+
+impl MaskedRecords {
+    /// Decides by the options, the masked tags of `topic`, and the user's permissions.
+    async fn policy_for(cluster: &mut Cluster, order: &Order, topic: &Topic) -> Self {
+        if order.allows_masked || tags_in(&topic.configs).next().is_none() {
+            Self::Allowed
+        } else if may_see_all(cluster, topic).await {
+            Self::AcceptedAsStored
+        } else {
+            Self::Refused
+        }
+    }
+}
+
+/// Whether a backup of `topic` may keep an earlier backup's `file`. The file must be encrypted with
+/// the master key `key_name`, or unencrypted if that is `None`, and must lack no records or fields.
+fn is_reusable(file: &File, topic: &Topic, key_name: Option<&str>, masking: MaskedRecords) -> bool {
+    let has_same_key = file.key.as_ref().map(|key| key.master.as_str()) == key_name;
+    has_same_key
+        && !topic.may_have_holes(file)
+        && (masking == MaskedRecords::Allowed || !file.is_masked)
 }
 
 /// Describes a topic for the manifest, with its settings and without partitions.
@@ -431,11 +470,12 @@ async fn describe_topic(
 ) -> Result<Topic, ClientError> {
     ClientError::check(topic.error_code, None)?;
     // Take the smallest count: a partition that is being reassigned has extra replicas.
-    let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
+    let replica_count =
+        topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
     let mut saved = Topic {
         name: name.to_owned(),
         id: topic.topic_id.to_string(),
-        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        replication_factor: i16::try_from(replica_count.unwrap_or(1)).unwrap_or(i16::MAX),
         ..Topic::default()
     };
 
@@ -446,10 +486,10 @@ async fn describe_topic(
         let Some(value) = config.value else { continue };
         // Broker defaults can also make a topic compacted or encrypted.
         // Save those two settings as if they were the topic's own.
-        let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
+        let names_master_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
         if config.config_source == ConfigSource::DynamicTopic.code()
             || config.name == "cleanup.policy"
-            || is_key
+            || names_master_key
         {
             saved.configs.insert(config.name, value);
         } else if limits::INHERITED.contains(&config.name.as_str()) {

@@ -85,13 +85,13 @@ async fn copy(is_compacted: bool, fetch: Fetch) -> Result<(Vec<Offset>, String),
     let copier = PartitionBackup {
         cluster,
         place,
-        at,
+        partition: at,
         folder,
-        backup,
+        backup_name: backup,
         progress,
         is_compacted,
         refuses_masked: false,
-        master,
+        master_key: master,
         tell,
     };
     for file in copier.copy(Vec::new(), None).await.map_err(|thrown| thrown.message)?.files {

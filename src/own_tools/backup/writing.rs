@@ -68,7 +68,7 @@ impl Writer<'_> {
             let chunk = Chunk::new(partition.clone(), saved.start, bytes);
             let first_offset = moved.next;
             let prepared =
-                prepare(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
+                repack(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
 
             // Relax the topic's retention and timestamp limits, if these records need that.
             if let Some(times) = &prepared.times {
@@ -95,7 +95,7 @@ impl Writer<'_> {
     /// Fails unless a consumer gets the records with these `fingerprints` from offset `first` on.
     ///
     /// No record may differ, but two kinds may be missing: those that the cleaner has removed from a
-    /// compacted topic, and those that retention has deleted if the user has asked not to raise it.
+    /// compacted topic, and those that retention has deleted if the restore keeps the topic's retention.
     async fn check_records(
         &mut self,
         partition: &TopicPartition,
@@ -105,7 +105,7 @@ impl Writer<'_> {
         let mut reader = Reader::new(partition);
         let mut next = first;
         let end = first + fingerprints.len() as Offset;
-        let mut equal = 0;
+        let mut accounted_for = 0;
         let mut different = 0;
         let mut is_masked = false;
 
@@ -118,7 +118,7 @@ impl Writer<'_> {
                         return Err(lost_records(partition));
                     }
                     // The user has asked to keep the retention, so what it has deleted counts as fine.
-                    equal += usize::try_from(start.min(end) - next).unwrap_or(0);
+                    accounted_for += usize::try_from(start.min(end) - next).unwrap_or(0);
                     next = start;
                     reader = Reader::new(partition);
                     continue;
@@ -134,7 +134,7 @@ impl Writer<'_> {
                 // A record without a fingerprint lies beyond those of this file.
                 let index = usize::try_from(record.offset - first).ok();
                 match index.and_then(|index| fingerprints.get(index)) {
-                    Some(expected) if *expected == fingerprint(record) => equal += 1,
+                    Some(expected) if *expected == fingerprint(record) => accounted_for += 1,
                     Some(_) => {
                         different += 1;
                         is_masked |= header::is_masked(record);
@@ -145,7 +145,7 @@ impl Writer<'_> {
             })?;
         }
 
-        let is_complete = equal == fingerprints.len() || self.topic.is_compacted();
+        let is_complete = accounted_for == fingerprints.len() || self.topic.is_compacted();
         if different == 0 && is_complete {
             return Ok(());
         }
@@ -202,9 +202,9 @@ struct Prepared {
     times: Option<RangeInclusive<Millis>>,
 }
 
-/// Repacks the records of `chunk` into batches of about `batch_bytes` for an idempotent producer, and
-/// notes their new offsets in `moved`.
-fn prepare(
+/// Repacks the records of `chunk` into batches of about `batch_bytes` for an idempotent producer.
+/// Adds each record's old offset to `moved`, which assigns it the next new offset.
+fn repack(
     chunk: &Chunk,
     producer: i64,
     epoch: i16,
@@ -309,7 +309,7 @@ mod tests {
         let chunk = Chunk::new(TopicPartition::new("t", 0), 41, builder.build());
         let mut moved = Moved::default();
         let Prepared { batches, .. } =
-            prepare(&chunk, 3, 0, 1, &mut moved).expect("they are records");
+            repack(&chunk, 3, 0, 1, &mut moved).expect("they are records");
         assert_eq!(batches.iter().map(|(first, _)| *first).collect::<Vec<_>>(), [0, 1]);
         assert_eq!((moved.next, moved.find(42)), (2, 1));
     }

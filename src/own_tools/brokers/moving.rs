@@ -31,7 +31,7 @@ const FAILURES_MAX: u32 = 10;
 /// The longest wait for the metadata of brokers after a change.
 const METADATA_MAX: Duration = Duration::from_secs(10);
 /// The shortest time between two progress lines.
-const REPORT: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The answer for a topic that was deleted in the meantime.
 const DELETED: ErrorCode = ErrorCode::UnknownTopicOrPartition;
 
@@ -101,7 +101,7 @@ async fn carry_out_stage(
 
     // Wait until the moves show in the metadata, because a broker that does not know of them yet
     // would say that none are left. During a move, the list of replicas begins with the new ones.
-    await_metadata(cluster, targets, |replicas, ids| replicas.starts_with(ids)).await?;
+    await_metadata(cluster, targets, |replicas, target| replicas.starts_with(target)).await?;
     if let Err(mut failure) = follow(cluster).await {
         failure.why.push_str("; the moves continue: 'vltava rebalance --wait' follows them");
         return Err(failure);
@@ -110,8 +110,9 @@ async fn carry_out_stage(
         clear_throttles(cluster, &targets.keys().cloned().collect()).await?;
     }
 
-    // The count is that of the partitions whose replicas differ from their target.
-    match await_metadata(cluster, targets, |replicas, ids| replicas == ids).await? {
+    let off_target =
+        await_metadata(cluster, targets, |replicas, target| replicas == target).await?;
+    match off_target {
         0 => Ok(()),
         count => Err(Failure::new(format!(
             "{} did not get the wanted replicas: were the moves cancelled? Run this command again",
@@ -197,8 +198,8 @@ async fn reassign(
     Err(Failure::new(format!("{count} cannot change: {}", list(errors))))
 }
 
-/// Waits until no partition moves, and prints the progress. Then removes the throttles of their brokers and topics, and
-/// elects the preferred leaders.
+/// Waits until no partition moves, and prints the progress to standard error. Then, for the partitions
+/// that it has seen moving, removes the throttles and elects the preferred leaders.
 pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
     let mut moved: BTreeSet<TopicPartition> = BTreeSet::new();
     let began = Instant::now();
@@ -223,7 +224,7 @@ pub(crate) async fn follow(cluster: &mut Cluster) -> Result<(), Failure> {
         moved.extend(ongoing.keys().cloned());
 
         // The progress line is skipped if the sizes cannot be read.
-        if last_report.is_none_or(|last_report| last_report.elapsed() >= REPORT)
+        if last_report.is_none_or(|last_report| last_report.elapsed() >= REPORT_INTERVAL)
             && let Ok(sizes) = look::sizes(cluster).await
         {
             let bytes_left = remaining(&ongoing, &sizes);

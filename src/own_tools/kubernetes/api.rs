@@ -27,7 +27,7 @@ const NOT_FOUND: u16 = 404;
 const CONFLICT: u16 = 409;
 const TOO_MANY_REQUESTS: u16 = 429;
 /// How long a request is retried while the API server is away.
-const AWAY_MAX: Duration = Duration::from_secs(120);
+const OUTAGE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Kubernetes {
     api: Api,
@@ -144,7 +144,7 @@ impl Kubernetes {
     /// Sends a request to the API server, and returns the status and the body of the response.
     ///
     /// `kind` is the type of object, and `rest` is what follows it in the path, such as an object's
-    /// name. Retries for up to `AWAY_MAX` while the server is unreachable or overloaded. Fails for
+    /// name. Retries for up to `OUTAGE_MAX` while the server is unreachable or overloaded. Fails for
     /// any status that is neither a success nor one of `harmless`.
     async fn send(
         &self,
@@ -165,8 +165,7 @@ impl Kubernetes {
             format!("{method} {path}: {status} {}", text(&answer["message"]))
         };
 
-        // `until` repeats the closure while it fails, and `ensure` fails unless its condition holds.
-        let (status, answer) = until(AWAY_MAX, async || {
+        let (status, answer) = until(OUTAGE_MAX, async || {
             let (status, answer) =
                 self.api.send(method, &path, body).await.map_err(Failure::new)?;
             let is_temporary = status >= 500 || status == TOO_MANY_REQUESTS;

@@ -24,6 +24,16 @@ use vltava_tools::say;
 ///
 /// `found` has the objects that exist in Kubernetes. A *member* is the node of one pod.
 pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
+    check_storage_classes(plan, found)?;
+    check_volume_owners(plan, found, record)?;
+    if found.members.is_empty() {
+        check_all_data_is_used(plan, found, record)?;
+    }
+    Ok(())
+}
+
+/// Fails if the plan changes the storage class of an existing StatefulSet.
+fn check_storage_classes(plan: &Plan, found: &Found) -> Result<(), Failure> {
     for pool in &plan.pools {
         let Some(set) = found.sets.iter().find(|set| name(set) == pool.name) else { continue };
         // The class in the StatefulSet's claim template.
@@ -37,11 +47,14 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
             )
         })?;
     }
+    Ok(())
+}
 
-    // A pod that starts again on an old volume must be the node that has written it.
-    let members = plan.members();
+/// Fails unless each pod that starts again on an old volume is the node that has written it.
+fn check_volume_owners(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
+    let planned = plan.members();
     for (pod, new) in
-        members.iter().filter(|(pod, _)| !found.members.contains_key(*pod) && found.has_volume(pod))
+        planned.iter().filter(|(pod, _)| !found.members.contains_key(*pod) && found.has_volume(pod))
     {
         let Some(old) = record.volumes.get(pod) else { continue };
         let is_same_node = old.id == new.id;
@@ -55,9 +68,14 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
             )
         })?;
     }
+    Ok(())
+}
 
-    // While no node exists, nothing can move off a volume, so the plan must use all that have data.
-    let mut left = Vec::new();
+/// Fails if the plan has no pod for a volume with data. While no node exists, nothing could move
+/// that data to another volume.
+fn check_all_data_is_used(plan: &Plan, found: &Found, record: &Record) -> Result<(), Failure> {
+    let planned = plan.members();
+    let mut unused = Vec::new();
     for claim in &found.claims {
         let pod = name(claim).strip_prefix("data-").unwrap_or_default();
         // Without a record of the volumes, every claim of this cluster may have data.
@@ -66,19 +84,15 @@ pub(super) fn check(plan: &Plan, found: &Found, record: &Record) -> Result<(), F
         } else {
             record.volumes.contains_key(pod) && !record.departed.contains(pod)
         };
-        if found.members.is_empty()
-            && has_data
-            && !members.contains_key(pod)
-            && found.has_volume(pod)
-        {
-            left.push(name(claim));
+        if has_data && !planned.contains_key(pod) && found.has_volume(pod) {
+            unused.push(name(claim));
         }
     }
-    ensure(left.is_empty(), || {
+    ensure(unused.is_empty(), || {
         format!(
             "no pod would use the claims {}, and nothing can move off stopped nodes: start with the former pools, and \
              shrink them afterwards. Delete the claims only if their nodes have left the cluster, or it has never run",
-            list(&left)
+            list(&unused)
         )
     })
 }

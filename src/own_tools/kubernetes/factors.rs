@@ -31,47 +31,55 @@ const INTERNAL: [(&str, &str); 3] = [
 struct Factor {
     /// A partition with fewer replicas is raised to this number.
     wanted: usize,
-    /// A partition with more than `lower_to` and at most `lower_from` replicas is lowered to `lower_to`.
-    lower_to: usize,
-    lower_from: usize,
+    /// When a partition loses replicas. With `None` it never does.
+    lowering: Option<Lowering>,
+}
+
+/// The rule by which the partitions of a topic lose replicas.
+struct Lowering {
+    /// The number of replicas that a lowered partition keeps.
+    target: usize,
+    /// A partition with more replicas than this is left alone, because no Job has added those.
+    ceiling: usize,
+}
+
+impl Factor {
+    /// The factor of a topic whose number of replicas the values state. Any surplus is removed.
+    fn stated(wanted: usize) -> Self {
+        Self { wanted, lowering: Some(Lowering { target: wanted, ceiling: usize::MAX }) }
+    }
+
+    /// The factor of a `topic` that follows a default of the nodes. It loses only the replicas that
+    /// `record` says a Job has added.
+    fn by_default(topic: &str, wanted: usize, record: &Record) -> Self {
+        let lowering = record.raised.get(topic).map(|&(before_raising, after_raising)| Lowering {
+            target: before_raising.max(wanted),
+            ceiling: after_raising,
+        });
+        Self { wanted, lowering }
+    }
 }
 
 /// The wanted numbers of replicas.
 pub(super) struct Factors {
     topics: BTreeMap<String, Factor>,
-    /// The brokers of the plan.
-    brokers: Ids,
+    /// The brokers that stay or join.
+    planned_brokers: Ids,
 }
 
 impl Factors {
     /// Works out the replication factor of the brokers' own topics and of each topic in the plan.
-    /// Without a stated number, a topic gets the configured default, and loses only the replicas
-    /// that `record` says the chart has added.
-    ///
-    /// A `Factor` has two rules. A partition with fewer than `wanted` replicas is raised to that.
-    /// One with more than `lower_to` and at most `lower_from` replicas is lowered to `lower_to`.
+    /// Without a stated number, a topic gets the configured default. It is left out if the Job cannot
+    /// know that default.
     pub(super) fn new(plan: &Plan, record: &Record) -> Self {
-        let brokers = plan.broker_ids();
-        // Reads the default factor from the setting `PREFIX.replication.factor`, and caps it at the
-        // number of brokers. `Known` is the nodes' configuration, as far as a Job can know it.
-        let default_factor = |topic: &str, known: &Known, prefix: &str| {
-            let wanted =
-                known.number(&format!("{prefix}.replication.factor"))?.min(brokers.len()).max(1);
-            // A topic that no Job has raised gets 0 for both, and so is never lowered.
-            let (raised_from, raised_to) = record.raised.get(topic).copied().unwrap_or_default();
-            let factor =
-                Factor { wanted, lower_to: raised_from.max(wanted), lower_from: raised_to };
-            Some((topic.to_owned(), factor))
-        };
-
-        let mut topics = BTreeMap::new();
-        if let Some(known) = Known::for_brokers(plan) {
-            if known.config.schema_registry_listener().is_some() {
-                let topic = known.config.schema_registry_topic();
-                topics.extend(default_factor(topic, &known, "schema.registry.topic"));
+        let mut factors = Self { topics: BTreeMap::new(), planned_brokers: plan.broker_ids() };
+        if let Some(brokers) = Known::for_brokers(plan) {
+            if brokers.config.schema_registry_listener().is_some() {
+                let topic = brokers.config.schema_registry_topic();
+                factors.add_by_default(topic, &brokers, "schema.registry.topic", record);
             }
             for (topic, prefix) in INTERNAL {
-                topics.extend(default_factor(topic, &known, prefix));
+                factors.add_by_default(topic, &brokers, prefix, record);
             }
         }
 
@@ -79,90 +87,108 @@ impl Factors {
         let controllers = Known::for_controllers(plan);
         for topic in &plan.topics {
             if let Some(Ok(wanted @ 1..)) = topic.replicas.map(usize::try_from) {
-                // The values state the number, so any partition with more replicas is lowered.
-                let factor = Factor { wanted, lower_to: wanted, lower_from: usize::MAX };
-                topics.insert(topic.name.clone(), factor);
-            } else if let Some(known) = &controllers {
-                topics.extend(default_factor(&topic.name, known, "default"));
+                factors.topics.insert(topic.name.clone(), Factor::stated(wanted));
+            } else if let Some(controllers) = &controllers {
+                factors.add_by_default(&topic.name, controllers, "default", record);
             }
         }
-        Self { topics, brokers }
+        factors
+    }
+
+    /// Adds `topic` with the factor in the setting `PREFIX.replication.factor`, capped at the number
+    /// of brokers. Adds nothing if only the nodes know that setting.
+    fn add_by_default(&mut self, topic: &str, config: &Known, prefix: &str, record: &Record) {
+        if let Some(default) = config.number(&format!("{prefix}.replication.factor")) {
+            let wanted = default.min(self.planned_brokers.len()).max(1);
+            self.topics.insert(topic.to_owned(), Factor::by_default(topic, wanted, record));
+        }
     }
 
     /// Returns new replicas for the partitions that have too many. Replicas that are out of sync are
     /// dropped first, then those on brokers that leave, then those in the most crowded rack.
-    pub(super) fn lowered(&self, layout: &Layout) -> Assignment {
+    pub(super) fn plan_lowering(&self, layout: &Layout) -> Assignment {
         let mut targets = Assignment::new();
         for (name, partition) in &layout.partitions {
             let Some(factor) = self.topics.get(&name.topic) else { continue };
+            let Some(lowering) = &factor.lowering else { continue };
+            // Replicas beyond those that a Job has added are somebody's deliberate choice.
+            if partition.replicas.len() > lowering.ceiling {
+                continue;
+            }
+            // Without a leader nobody knows which replica has all records.
+            if partition.leader.is_none() {
+                continue;
+            }
+
             let mut replicas = partition.replicas.clone();
-            while factor.lower_to < replicas.len() && replicas.len() <= factor.lower_from {
+            while replicas.len() > lowering.target {
                 let surplus = replicas.iter().copied().max_by_key(|id| {
-                    (
-                        !partition.in_sync.contains(id),
-                        !self.brokers.contains(id),
-                        in_rack(layout, &replicas, *id),
-                    )
+                    let is_out_of_sync = !partition.in_sync.contains(id);
+                    let is_leaving = !self.planned_brokers.contains(id);
+                    let replicas_in_rack = in_rack(layout, &replicas, *id);
+                    (is_out_of_sync, is_leaving, replicas_in_rack)
                 });
                 replicas.retain(|id| Some(*id) != surplus);
                 targets.insert(name.clone(), replicas.clone());
             }
         }
-
-        // Without a leader nobody knows which replica has all records.
-        targets.retain(|name, _| {
-            layout.partitions.get(name).is_some_and(|partition| partition.leader.is_some())
-        });
         targets
     }
 
-    /// Returns new replicas for the partitions that have too few.
-    pub(super) fn raised(&self, layout: &Layout) -> Result<Assignment, Failure> {
-        factors::raise_factors(layout, self.brokers.iter().copied(), |topic: &str| {
+    /// Returns new replicas for the partitions that have too few. Fails if they cannot be placed.
+    pub(super) fn plan_raising(&self, layout: &Layout) -> Result<Assignment, Failure> {
+        factors::raise_factors(layout, self.planned_brokers.iter().copied(), |topic: &str| {
             self.topics.get(topic).map(|factor| factor.wanted)
         })
         .map_err(Failure::new)
     }
 }
 
-/// Adds and removes replicas until each topic has its wanted factor.
+/// Adds and removes replicas until each topic has its wanted factor. Then adjusts
+/// `min.insync.replicas` of the internal topics that have gained replicas.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let factors = Factors::new(&job.plan, &job.record());
-    // Judge by the layout that there will be when the present moves have ended. `lowered` and
-    // `raised` return the new replicas of the partitions that have too many, or too few.
     let layout = until(job.timeout(), async || moves::final_layout(cluster).await).await?;
-    let is_done = factors.lowered(&layout).is_empty()
-        && factors.raised(&layout).is_ok_and(|targets| targets.is_empty());
+    let is_done = factors.plan_lowering(&layout).is_empty()
+        && factors.plan_raising(&layout).is_ok_and(|targets| targets.is_empty());
     if !is_done {
-        // Let the pods restart first, and wait until no partition moves.
-        evicting::await_replaced(job).await?;
-        let (layout, mut targets) = until(job.timeout(), async || {
-            let layout = moves::idle_layout(job, cluster).await?;
-            factors.raised(&layout).map(|targets| (layout, targets))
-        })
-        .await?;
-
-        // Record the counts before and after, so that a later Job can take back what this one adds.
-        job.note(|record| {
-            for (name, replicas) in &targets {
-                let from = layout
-                    .partitions
-                    .get(name)
-                    .map_or(replicas.len(), |partition| partition.replicas.len());
-                let (_, to) = record.raised.entry(name.topic.clone()).or_insert((from, from));
-                *to = replicas.len().max(*to);
-            }
-        })
-        .await?;
-        targets.extend(factors.lowered(&layout));
-        say(&format!(
-            "changing the number of replicas of {}\n",
-            counted(targets.len(), "partition")
-        ));
-        moves::carry_out(job, cluster, &layout, &targets).await?;
+        change_replica_counts(job, cluster, &factors).await?;
     }
 
     adjust_min_in_sync(job, cluster).await
+}
+
+/// Reassigns the partitions that have too few or too many replicas, once the outdated pods are
+/// replaced and no other partition moves.
+async fn change_replica_counts(
+    job: &Job,
+    cluster: &mut Cluster,
+    factors: &Factors,
+) -> Result<(), Failure> {
+    evicting::await_replaced(job).await?;
+    let (layout, mut targets) = until(job.timeout(), async || {
+        let layout = moves::idle_layout(job, cluster).await?;
+        let targets = factors.plan_raising(&layout)?;
+        Ok((layout, targets))
+    })
+    .await?;
+    job.note(|record| record_raising(record, &layout, &targets)).await?;
+
+    targets.extend(factors.plan_lowering(&layout));
+    say(&format!("changing the number of replicas of {}\n", counted(targets.len(), "partition")));
+    moves::carry_out(job, cluster, &layout, &targets).await
+}
+
+/// Records each topic's number of replicas before and after it is raised to `targets`, so that a
+/// later Job can take back what this one adds. An earlier Job's number for "before" stays.
+fn record_raising(record: &mut Record, layout: &Layout, targets: &Assignment) {
+    for (name, replicas) in targets {
+        let partition = layout.partitions.get(name);
+        let current = partition.map_or(replicas.len(), |partition| partition.replicas.len());
+        let (_before, after) =
+            record.raised.entry(name.topic.clone()).or_insert((current, current));
+        *after = replicas.len().max(*after);
+    }
 }
 
 /// Sets `min.insync.replicas` of the internal topics whose factor a Job has raised. Then removes from

@@ -2,8 +2,8 @@
 //!
 //! `node` starts the node of a pod. The Jobs before and after an upgrade read a `plan`, which the
 //! chart renders from its values, and the `record`, in which earlier Jobs have noted their changes.
-//! To *release* a node is to move its replicas and its vote away. Read `prepare` and `finish` below
-//! first: each other file checks one thing, or brings it in line with the plan.
+//! To *decommission* a node is to move its replicas and its vote away. Read `prepare` and `finish`
+//! below first: each other file checks one thing, or brings it in line with the plan.
 //!
 //! * A Job may end at any moment, and the next one may have other values. So a change is recorded before it is made.
 //! * The first Job makes all of its checks before its first change. Neither fails for a thing that cannot shrink.
@@ -36,7 +36,7 @@ use serde_json::Value;
 
 use super::command::{self, Failure};
 use api::Kubernetes;
-use plan::Plan;
+use plan::{Members, Plan};
 use record::Record;
 use survey::{Found, State};
 use vltava_client::Cluster;
@@ -182,6 +182,25 @@ impl Job {
 ///
 /// It needs a working cluster only if nodes leave, so that an upgrade can repair a broken one.
 async fn prepare(job: &Job) -> Result<(), Failure> {
+    let upgrade = check_upgrade(job).await?;
+    make_ready_for_upgrade(job, upgrade).await
+}
+
+/// What the checks before an upgrade have found.
+struct CheckedUpgrade {
+    /// The objects that exist in Kubernetes.
+    found: Found,
+    /// The existing nodes that the plan does not have.
+    leaving: Members,
+    state: State,
+    /// Whether nodes leave that may have replicas or a vote to hand over.
+    must_decommission: bool,
+    /// A client of the cluster, if it runs.
+    running_cluster: Option<Cluster>,
+}
+
+/// Fails if the cluster cannot follow the plan. Changes nothing.
+async fn check_upgrade(job: &Job) -> Result<CheckedUpgrade, Failure> {
     let plan = &job.plan;
     configs::check(plan).map_err(Failure::new)?;
     job.read_record().await?;
@@ -192,43 +211,42 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     objects::check_services(job).await?;
 
     // The topics can be checked against the cluster only if it runs.
-    let mut state = survey::state(job, &found, &leaving).await?;
-    let mut running =
+    let state = survey::state(job, &found, &leaving).await?;
+    let mut running_cluster =
         if matches!(state, State::Running(_)) { Some(job.client(&plan.brokers)?) } else { None };
-    topics::check(job, running.as_mut()).await?;
+    topics::check(job, running_cluster.as_mut()).await?;
 
-    // Leaving nodes must be released, unless no cluster has ever formed: then they have nothing to
-    // hand over. But the other nodes must then be restarted without them, which the Job cannot do
-    // if the plan comes from the chart of an earlier release.
-    let must_release = !leaving.is_empty() && !matches!(state, State::Unformed);
-    ensure(must_release || leaving.is_empty() || plan.is_current(), || {
-        format!(
+    // Nodes that have never formed a cluster have nothing to hand over. The Job only has to restart
+    // those that stay, but under an older chart it cannot do that.
+    let is_unformed = matches!(state, State::Unformed);
+    if !leaving.is_empty() && is_unformed && !plan.is_current() {
+        return Err(Failure::new(format!(
             "the nodes have not formed a cluster, so none can leave. {}",
             plan.how_to_begin_again()
-        )
-    })?;
-    if must_release {
+        )));
+    }
+    let must_decommission = !leaving.is_empty() && !is_unformed;
+    if must_decommission {
         scaling::check_release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
     }
+
     let is_dry_run = true;
     disks::enlarge_claims(job, &found, is_dry_run).await?;
+    Ok(CheckedUpgrade { found, leaving, state, must_decommission, running_cluster })
+}
 
-    // All checks have passed, and the changes begin.
+/// Makes the changes that must come before Helm's own: creates Secrets, grows disks, empties the
+/// nodes that leave, and deletes the pods that would hold up the upgrade.
+async fn make_ready_for_upgrade(job: &Job, upgrade: CheckedUpgrade) -> Result<(), Failure> {
+    let plan = &job.plan;
+    let CheckedUpgrade { found, leaving, mut state, must_decommission, running_cluster } = upgrade;
+
     // The second Job of an earlier upgrade may still run, and would work towards its own values.
     objects::end_earlier_job(job).await?;
     // That Job may have written the record until it ended.
     job.read_record().await?;
     job.note(|record| {
-        // A later step must tell a `min.insync.replicas` that comes from the chart from one that a
-        // person has set, so note the values that may be the chart's. If brokers exist but nothing
-        // is recorded yet, that is the chart's usual value for their number. Otherwise, unless the
-        // cluster runs, it is the value in the nodes' files.
-        let brokers = plan::brokers(&found.members).len();
-        if record.volumes.is_empty() && brokers > 0 {
-            record.min_in_sync.insert(configs::usual_min_in_sync(brokers));
-        } else if running.is_none() {
-            record.min_in_sync.extend(topics::planned_min_in_sync(job));
-        }
+        record_charts_min_in_sync(job, record, &found.members, running_cluster.is_some());
         // Note which node has written, or will write, each volume.
         for (pod, member) in found.members.clone().into_iter().chain(plan.members()) {
             record.departed.remove(&pod);
@@ -241,21 +259,38 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
     passwords::make(job).await?;
     let is_dry_run = false;
     disks::enlarge_claims(job, &found, is_dry_run).await?;
-    if must_release {
-        scaling::release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
+    if must_decommission {
+        scaling::decommission(job, &mut job.client(&plan.brokers)?, &leaving).await?;
         state = survey::state(job, &found, &leaving).await?;
     }
 
     // Label the pods of an earlier chart, so that the new Services and budgets select them.
-    let mut stuck = job.pods().await?;
-    objects::label_pods(job, &stuck).await?;
+    let all_pods = job.pods().await?;
+    objects::label_pods(job, &all_pods).await?;
 
     // Delete the pods that a rolling update would never replace, because they never get ready.
     // First delete, without their pods, the StatefulSets that would recreate such a pod as it was,
     // or whose claim template has another size than planned. The upgrade creates them again.
-    stuck.retain(|pod| pods::is_stuck(plan, &found.members, &state, pod));
-    disks::release_sets(job, &found.sets, &stuck).await?;
-    evicting::delete(job, &stuck).await
+    let stuck_pods: Vec<_> = all_pods
+        .into_iter()
+        .filter(|pod| pods::is_stuck(plan, &found.members, &state, pod))
+        .collect();
+    disks::release_sets(job, &found.sets, &stuck_pods).await?;
+    evicting::delete(job, &stuck_pods).await
+}
+
+/// Records which value of the cluster's `min.insync.replicas` may come from the chart. A later step
+/// replaces such a value, but keeps one that a person has set.
+fn record_charts_min_in_sync(job: &Job, record: &mut Record, existing: &Members, is_running: bool) {
+    let broker_count = plan::brokers(existing).len();
+    // Each Job records the volumes, so a record without any is new.
+    let is_new_record = record.volumes.is_empty();
+    if is_new_record && broker_count > 0 {
+        record.min_in_sync.insert(configs::usual_min_in_sync(broker_count));
+    } else if !is_running {
+        // A cluster takes the value from the nodes' files at its first start.
+        record.min_in_sync.extend(topics::planned_min_in_sync(job));
+    }
 }
 
 /// The Job after an upgrade: applies users and topics, waits for the new nodes, removes the old ones,
@@ -263,8 +298,8 @@ async fn prepare(job: &Job) -> Result<(), Failure> {
 async fn finish(job: &Job) -> Result<(), Failure> {
     job.read_record().await?;
     let cluster = &mut job.client(&job.plan.brokers)?;
-    // If the Job replaces outdated pods, and not their StatefulSets, it begins with those that do
-    // not run, since the cluster may need them to become healthy.
+    // With `evicts`, the StatefulSets leave it to this Job to replace outdated pods. Begin with those
+    // that do not run, since the cluster may need them to become healthy.
     if job.plan.evicts {
         evicting::replace_stuck(job).await?;
     }
@@ -272,47 +307,71 @@ async fn finish(job: &Job) -> Result<(), Failure> {
     until(job.timeout(), async || Ok(quorum::describe(cluster).await?)).await?;
 
     // Users and topics come first: a rollback of a retention or of an ACL cannot wait for pods and
-    // moves. If they fail, they are tried again below.
-    let mut users_outcome = users::apply(job, cluster).await;
-    // Creating topics and partitions waits for that second attempt, when all brokers are there.
+    // moves. Topics and partitions are not created before all brokers are there. So if any is
+    // missing, this attempt fails on purpose, and the second one creates it.
+    let users = users::apply(job, cluster).await;
     let may_create = false;
-    let mut topics_outcome = topics::apply(job, cluster, may_create).await;
+    let topics = topics::apply(job, cluster, may_create).await;
+    let mut outcomes = UsersAndTopics { users, topics };
 
-    // A failure ends this block, but is reported together with those of the users and topics.
-    let nodes = Box::pin(async {
-        // The default `min.insync.replicas` may fall at once, but rise only after the moves.
-        let may_rise = false;
-        topics::apply_default(job, cluster, may_rise).await?;
-        // Wait for the planned nodes to join. Then delete the objects that a failed revision has
-        // left, and unregister the nodes that the plan has dropped.
-        scaling::await_members(job, cluster).await?;
-        objects::remove_leftovers(job, cluster).await?;
-        scaling::unregister_departed(job, cluster).await?;
-        // Finish or cancel the moves of an interrupted Job. No broker is leaving at this point.
-        moves::take_over(job, cluster, &plan::Ids::new()).await?;
-        // Restart the outdated pods, and record the nearly empty brokers, which are filled below.
-        evicting::replace_all(job, cluster).await?;
-        scaling::note_new_brokers(job, cluster).await?;
+    let nodes_outcome = Box::pin(settle_cluster(job, cluster, &mut outcomes)).await;
+    combine_failures([nodes_outcome, outcomes.users, outcomes.topics])
+}
 
-        if users_outcome.is_err() {
-            users_outcome = users::apply(job, cluster).await;
+/// The outcomes of the latest attempts to apply the plan's users and topics.
+struct UsersAndTopics {
+    users: Result<(), Failure>,
+    topics: Result<(), Failure>,
+}
+
+impl UsersAndTopics {
+    /// Applies again what has failed, and this time creates the missing topics and partitions. Fails
+    /// only if the outdated pods are not replaced in time.
+    async fn retry_failed(&mut self, job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
+        if self.users.is_err() {
+            self.users = users::apply(job, cluster).await;
         }
-        if topics_outcome.is_err() {
+        if self.topics.is_err() {
             // A topic may need the new settings of the nodes, and takes its defaults from them.
             evicting::await_replaced(job).await?;
             let may_create = true;
-            topics_outcome = topics::apply(job, cluster, may_create).await;
+            self.topics = topics::apply(job, cluster, may_create).await;
         }
+        Ok(())
+    }
+}
 
-        // Give the topics their replication factors, and the new brokers their share of replicas.
-        combine_failures([
-            factors::apply(job, cluster).await,
-            scaling::fill_new_brokers(job, cluster).await,
-        ])?;
-        let may_rise = true;
-        topics::apply_default(job, cluster, may_rise).await
-    });
-    combine_failures([nodes.await, users_outcome, topics_outcome])
+/// Brings the nodes and then the replicas in line with the plan. In between, when all nodes are
+/// there, the users and topics that have failed get their second attempt.
+async fn settle_cluster(
+    job: &Job,
+    cluster: &mut Cluster,
+    outcomes: &mut UsersAndTopics,
+) -> Result<(), Failure> {
+    // The default `min.insync.replicas` may fall at once, but rise only after the moves.
+    let may_rise = false;
+    topics::apply_default(job, cluster, may_rise).await?;
+
+    // Wait for the planned nodes to join. Then delete the objects that a failed revision has left,
+    // and unregister the nodes that the plan has dropped.
+    scaling::await_members(job, cluster).await?;
+    objects::remove_leftovers(job, cluster).await?;
+    scaling::unregister_departed(job, cluster).await?;
+    let leaving_brokers = plan::Ids::new();
+    moves::take_over(job, cluster, &leaving_brokers).await?;
+    // Restart the outdated pods, and record the nearly empty brokers, which are filled below.
+    evicting::replace_all(job, cluster).await?;
+    scaling::note_new_brokers(job, cluster).await?;
+
+    outcomes.retry_failed(job, cluster).await?;
+
+    // Give the topics their replication factors, and the new brokers their share of replicas.
+    combine_failures([
+        factors::apply(job, cluster).await,
+        scaling::fill_new_brokers(job, cluster).await,
+    ])?;
+    let may_rise = true;
+    topics::apply_default(job, cluster, may_rise).await
 }
 
 /// Repeats `attempt` until it succeeds, and prints each new reason why it does not. After `limit` it

@@ -3,12 +3,12 @@
 //!
 //! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
 //! values ask for, and the *record* is what earlier Jobs have noted of their changes. A *cordoned*
-//! broker gets no new replicas. `until` retries a step, and `ensure` fails unless a condition holds.
+//! broker gets no new replicas.
 
 use std::collections::BTreeSet;
 
 use super::plan::{Ids, Settings};
-use super::record::Throttles;
+use super::record::{Record, Throttles};
 use super::scaling::unless_unknown;
 use super::{Job, ensure, topics, until};
 use crate::brokers::{look, moving};
@@ -22,12 +22,12 @@ use vltava_tools::reassignments::{self, throttle};
 use vltava_tools::say;
 
 /// The settings of brokers and of topics that moves change.
-const RATES: [&str; 3] = [
+const THROTTLED_RATE_KEYS: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
-const LISTS: [&str; 2] =
+const THROTTLED_REPLICAS_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// The layout, as soon as no partition moves.
@@ -87,43 +87,31 @@ pub(super) async fn take_over(
     leaving: &Ids,
 ) -> Result<(), Failure> {
     let record = job.record();
-    // A Job cordons the brokers that it empties. `emptied` are those that an earlier Job or this
-    // one empties, and `spared` those that an earlier Job has cordoned, but that the plan keeps.
-    let staying = job.plan.broker_ids();
-    let emptied = &record.cordoned | leaving;
-    let spared = &record.cordoned & &staying;
-
+    // The brokers that an earlier Job has cordoned to empty them, but that the plan keeps.
+    let spared = &record.cordoned & &job.plan.broker_ids();
     let mut ongoing =
         until(job.timeout(), async || Ok(reassignments::ongoing(cluster).await?)).await?;
 
-    // Tell a Job's moves from those of a person. A move is a Job's if it empties such a broker. It
-    // is also a Job's if it fills a new broker or raises a topic's replication factor as recorded,
-    // while the record has saved throttles, which it has only while a Job moves replicas.
-    let has_moves_of_job = ongoing.iter().any(|(partition, moving)| {
-        let fills = any_among(&moving.adding, &record.filling)
-            || record.raised.contains_key(&partition.topic);
-        any_among(&moving.removing, &emptied) || (fills && record.throttles.is_some())
+    let has_moves_of_job = ongoing.iter().any(|(partition, reassignment)| {
+        is_move_of_job(&partition.topic, reassignment, &record, leaving)
     });
     if has_moves_of_job {
-        // `restore_throttles` removes the moves' throttles only if the record has saved throttles.
-        // So make sure that it has an entry, even an empty one.
-        job.note(|record| {
-            record.throttles.get_or_insert_default();
-        })
-        .await?;
+        job.note(require_throttle_cleanup).await?;
 
-        // A move runs against the plan if it empties a broker that stays, or fills one that leaves.
-        let are_against_plan = ongoing.values().all(|moving| {
-            any_among(&moving.removing, &spared) || any_among(&moving.adding, leaving)
+        let are_all_against_plan = ongoing.values().all(|reassignment| {
+            let empties_spared_broker = any_among(&reassignment.removing, &spared);
+            let fills_leaving_broker = any_among(&reassignment.adding, leaving);
+            empties_spared_broker || fills_leaving_broker
         });
-        if are_against_plan {
+        if are_all_against_plan {
             let (count, still_moving) = moving::cancel(cluster).await?;
             say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
             ongoing.retain(|partition, _| still_moving.contains(partition));
         }
 
         // Apply this Job's throttle to the remaining moves, and wait for them.
-        let moves = throttle::moves(&ongoing, &Assignment::new(), &Assignment::new());
+        let no_new_moves = Assignment::new();
+        let moves = throttle::moves(&ongoing, &no_new_moves, &no_new_moves);
         throttle::between_brokers(cluster, &moves, job.plan.throttle.unwrap_or(i64::MAX)).await?;
         moving::follow(cluster).await?;
     } else if ongoing.is_empty() && job.plan.throttle.is_some() {
@@ -134,6 +122,26 @@ pub(super) async fn take_over(
 
     uncordon(job, &spared).await?;
     restore_throttles(job, cluster).await
+}
+
+/// Whether a `reassignment` in `topic` counts as a Job's, and not as a person's. `leaving` are the
+/// brokers that this Job is about to empty.
+fn is_move_of_job(topic: &str, reassignment: &Moving, record: &Record, leaving: &Ids) -> bool {
+    // A Job cordons the brokers that it empties.
+    let empties_broker = any_among(&reassignment.removing, &record.cordoned)
+        || any_among(&reassignment.removing, leaving);
+
+    // A Job saves the throttles before its moves, and clears that entry after them.
+    let was_job_moving = record.throttles.is_some();
+    let fills_new_broker = any_among(&reassignment.adding, &record.filling);
+    let raises_factor = record.raised.contains_key(topic);
+    empties_broker || (was_job_moving && (fills_new_broker || raises_factor))
+}
+
+/// Makes the next [`restore_throttles`] remove the throttles of the moves. It does that only if the
+/// record has saved throttles, so the record gets an empty set if it has none.
+fn require_throttle_cleanup(record: &mut Record) {
+    record.throttles.get_or_insert_default();
 }
 
 fn any_among(ids: &[NodeId], set: &Ids) -> bool {
@@ -149,10 +157,10 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
 
     let saved = until(job.timeout(), async || {
         let mut saved = Throttles::default();
-        // `LISTS` are the topic settings that list the throttled replicas, and `RATES` are the broker
-        // settings with the throttled rates.
         for batch in admin::topics::names(cluster).await?.chunks(topics::REQUEST_MAX) {
-            saved.topics.extend(settings::topic_values(cluster, batch, &LISTS).await?);
+            saved
+                .topics
+                .extend(settings::topic_values(cluster, batch, &THROTTLED_REPLICAS_KEYS).await?);
         }
         // Only `*` is permanent. A list of single replicas is left from a move that has ended.
         for lists in saved.topics.values_mut() {
@@ -160,8 +168,9 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
         }
         saved.topics.retain(|_, lists| !lists.is_empty());
 
-        // Unless a topic is throttled permanently, a rate that equals the plan's is left from a Job.
-        let job_rate = if saved.topics.is_empty() {
+        // A rate that equals the plan's is a Job's leftover, and is not saved. But if a topic is
+        // throttled permanently, every rate may be meant for it.
+        let leftover_rate = if saved.topics.is_empty() {
             job.plan.throttle.map(|rate| rate.to_string())
         } else {
             None
@@ -169,7 +178,8 @@ async fn save_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failure>
         for id in cluster.node_ids().await? {
             let mut rates = topics::dynamic_settings(cluster, &id.to_string()).await?;
             rates.retain(|key, rate| {
-                RATES.contains(&key.as_str()) && job_rate.as_ref() != Some(&*rate)
+                THROTTLED_RATE_KEYS.contains(&key.as_str())
+                    && leftover_rate.as_ref() != Some(&*rate)
             });
             saved.brokers.insert(id.to_string(), rates);
         }
@@ -188,7 +198,7 @@ async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failu
 
     // Give each broker its saved rates back, and then each topic its lists of throttled replicas.
     for id in layout.brokers.keys() {
-        set_for_broker(job, *id, &RATES, saved.brokers.get(&id.to_string())).await?;
+        set_for_broker(job, *id, &THROTTLED_RATE_KEYS, saved.brokers.get(&id.to_string())).await?;
     }
 
     let existing: BTreeSet<_> =
@@ -198,14 +208,15 @@ async fn restore_throttles(job: &Job, cluster: &mut Cluster) -> Result<(), Failu
         topics::alter(cluster, &topic, changes).await?;
     }
 
-    // Wait until the brokers show this, a moment after the controller. Otherwise the next
+    // The brokers learn of the change a moment after the controller. Wait for them, or the next
     // `save_throttles` would take the rates of the moves for those that a person has set.
     until(job.timeout(), async || {
         for id in cluster.node_ids().await?.iter().map(ToString::to_string) {
             let current = topics::dynamic_settings(cluster, &id).await?;
             let no_rates = Settings::new();
             let saved_rates = saved.brokers.get(&id).unwrap_or(&no_rates);
-            let is_back = RATES.iter().all(|key| current.get(*key) == saved_rates.get(*key));
+            let is_back =
+                THROTTLED_RATE_KEYS.iter().all(|key| current.get(*key) == saved_rates.get(*key));
             ensure(is_back, || format!("broker {id} still has the throttle"))?;
         }
         Ok(())

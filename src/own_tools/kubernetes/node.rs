@@ -42,8 +42,8 @@ pub(super) async fn start(parsed: &Parsed) -> Result<(), Failure> {
     // `--like apache` makes it read `KAFKA_*` variables as the image of Apache Kafka does.
     node.args(["container", "--like", "apache"]);
     node.env("KAFKA_NODE_ID", id.to_string()).env(ADVERTISED, advertised);
-    // If the rack cannot be looked up, keep that of this pod's former container: a later revision
-    // may have removed the right to read it.
+    // If the rack cannot be looked up, keep that of this pod's former container: a later Helm
+    // revision may have removed the pod's right to read its Kubernetes node.
     let rack = match rack(parsed).await {
         Ok(rack) => rack,
         Err(failure) => Some(former_setting("broker.rack").ok_or(failure)?),

@@ -27,12 +27,12 @@ pub(super) async fn check_services(job: &Job) -> Result<(), Failure> {
     for service in job.kubernetes.list(SERVICES, "").await? {
         let spec = &service["spec"];
         let existing = name(&service);
-        for (planned, wanted) in &job.plan.external {
-            let is_same_service = planned == existing;
+        for (planned_name, wanted) in &job.plan.external {
+            let is_same_service = planned_name == existing;
             let has_port = items(&spec["ports"]).any(|port| port["nodePort"] == wanted.node_port);
             ensure(is_same_service || !has_port, || {
                 format!(
-                    "{planned} would get the node port {}, which {existing} has: choose free ports",
+                    "{planned_name} would get the node port {}, which {existing} has: choose free ports",
                     wanted.node_port
                 )
             })?;
@@ -79,12 +79,12 @@ pub(super) async fn label_pods(job: &Job, pods: &[Value]) -> Result<(), Failure>
 /// Deletes the objects that only a failed revision had. Helm overlooks them, because it compares new
 /// values with the last revision that succeeded. Their nodes first hand over their replicas and votes.
 pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
-    // The chart of an earlier release gives its Jobs fewer rights.
+    // An older chart gives its Jobs fewer rights.
     if !job.plan.is_current() {
         return Ok(());
     }
 
-    // Find the StatefulSets and the pods that the plan does not have, and release their nodes.
+    // Find the StatefulSets and the pods that the plan does not have, and decommission their nodes.
     let members = job.plan.members();
     let mut sets = job.sets().await?;
     let mut pods = job.pods().await?;
@@ -98,7 +98,7 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     let leaving: Members = pods::members(&sets, &pods)?;
     if !leaving.is_empty() {
         scaling::check_release(job, cluster, &leaving).await?;
-        scaling::release(job, cluster, &leaving).await?;
+        scaling::decommission(job, cluster, &leaving).await?;
     }
 
     // Add the cluster's Services and disruption budgets that the plan does not have. A person's

@@ -27,7 +27,8 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
             continue;
         }
         let create = format!("{kubectl} create secret generic {name} --from-literal=password=");
-        ensure(*name != format!("{}-nodes", job.plan.name), || {
+        let is_secret_of_nodes = *name == format!("{}-nodes", job.plan.name);
+        ensure(!is_secret_of_nodes, || {
             format!(
                 "the Secret {name} is gone, and the nodes would shut out each pod with another password. Put it back \
                  with '{create}\"$({kubectl} exec {pod} -- printenv NODE_PASSWORD)\"', or {}",

@@ -159,7 +159,7 @@ pub(super) fn is_stuck(plan: &Plan, existing: &Members, state: &State, pod: &Val
     let is_outdated = pod["metadata"]["annotations"]["vltava/template"] != *template;
     let is_useless = match state {
         // No cluster has formed yet. The node waits for the controllers that it has read at its start,
-        // so it must also restart if they change.
+        // so it must also restart if they change. Here it does not matter whether the pod is ready.
         State::Unformed => {
             return is_outdated
                 || plan::controllers(existing) != plan::controllers(&plan.members());

@@ -3,7 +3,9 @@
 //!
 //! This runs in the Helm chart's Jobs around an upgrade. The *plan* is the state that the chart's
 //! values ask for, and the *record* is what earlier Jobs have noted of their changes. A *cordoned*
-//! broker gets no new replicas. `until` retries a step, and `ensure` fails unless a condition holds.
+//! broker gets no new replicas.
+
+use serde_json::Value;
 
 use super::api::name;
 use super::factors::Factors;
@@ -39,8 +41,8 @@ pub(super) async fn check_release(
     leaving: &Members,
 ) -> Result<(), Failure> {
     let factors = Factors::new(&job.plan, &job.record());
-    // Retry until the cluster can be asked at all. `verdict` then says whether the nodes can leave.
-    let (verdict, are_all_up) = until(job.timeout(), async || {
+    // Retry until the cluster can be asked at all.
+    let Rehearsal { verdict, are_all_up } = until(job.timeout(), async || {
         judge_release(job, cluster, leaving, &factors).await.map_err(|Failure { why, .. }| {
             Failure::new(format!(
                 "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
@@ -54,54 +56,62 @@ pub(super) async fn check_release(
     }
     // The verdict is negative while a node is down. That node may only be restarting, so judge
     // again for a while.
-    until(job.patience(), async || {
-        let (verdict, _) = judge_release(job, cluster, leaving, &factors).await?;
-        verdict
-    })
-    .await
+    until(job.patience(), async || judge_release(job, cluster, leaving, &factors).await?.verdict)
+        .await
 }
 
-/// Simulates the departure of the `leaving` nodes. Returns the verdict on it, and whether all nodes
-/// are up at the moment. The outer error means that the cluster could not be asked.
+/// The result of simulating the departure of nodes.
+struct Rehearsal {
+    /// Whether the nodes can leave, or else why not.
+    verdict: Result<(), Failure>,
+    /// Whether all brokers and voters are up at the moment.
+    are_all_up: bool,
+}
+
+/// Simulates the departure of the `leaving` nodes. Fails only if the cluster cannot be asked.
 async fn judge_release(
     job: &Job,
     cluster: &mut Cluster,
     leaving: &Members,
     factors: &Factors,
-) -> Result<(Result<(), Failure>, bool), Failure> {
-    let record = job.record();
-    let staying = controllers(&job.plan.members());
-
-    // Ignore what an earlier Job has done, since this one can take it back: its cordons, and the
-    // votes that it has taken from controllers that stay.
-    let mut layout = moves::final_layout(cluster).await?;
-    layout.cordoned = &layout.cordoned - &record.cordoned;
-    for observer in quorum::describe(cluster).await?.observers {
-        if staying.contains(&observer.replica_id) {
-            layout.voters.entry(observer.replica_id).or_insert(true);
-        }
-    }
+) -> Result<Rehearsal, Failure> {
+    let layout = layout_without_earlier_jobs(job, cluster).await?;
     let are_all_up = layout.brokers.values().all(|broker| broker.serves)
         && layout.voters.values().all(|follows| *follows);
 
     // Partitions first drop their surplus replicas, and only the rest must move.
-    let lowered = factors.lowered(&layout);
-    let layout = moves::moved(layout, lowered);
-    let verdict = moves_off(job, &layout, &brokers(leaving))
-        .and(check_voters(&layout, &controllers(leaving)));
-    Ok((verdict, are_all_up))
+    let without_surplus = factors.plan_lowering(&layout);
+    let layout = moves::moved(layout, without_surplus);
+    let can_move_replicas = moves_off(job, &layout, &brokers(leaving));
+    let can_keep_quorum = check_voters(&layout, &controllers(leaving));
+    Ok(Rehearsal { verdict: can_move_replicas.and(can_keep_quorum), are_all_up })
+}
+
+/// Reads the layout that there will be after the present moves, but without what an earlier Job has
+/// done and this one can take back: its cordons, and the votes taken from controllers that stay.
+async fn layout_without_earlier_jobs(job: &Job, cluster: &mut Cluster) -> Result<Layout, Failure> {
+    let record = job.record();
+    let staying = controllers(&job.plan.members());
+
+    let mut layout = moves::final_layout(cluster).await?;
+    layout.cordoned = &layout.cordoned - &record.cordoned;
+    for observer in quorum::describe(cluster).await?.observers {
+        if staying.contains(&observer.replica_id) {
+            let follows_leader = true;
+            layout.voters.entry(observer.replica_id).or_insert(follows_leader);
+        }
+    }
+    Ok(layout)
 }
 
 /// Takes replicas and votes away from the nodes that leave. If that fails, the brokers that it has
 /// cordoned are uncordoned again.
-pub(super) async fn release(
+pub(super) async fn decommission(
     job: &Job,
     cluster: &mut Cluster,
     leaving: &Members,
 ) -> Result<(), Failure> {
     let brokers = brokers(leaving);
-    let voters = controllers(leaving);
-    // Finish or cancel an earlier Job's moves, and let its restarts end.
     moves::take_over(job, cluster, &brokers).await?;
     evicting::await_steady(job, leaving).await;
 
@@ -111,31 +121,40 @@ pub(super) async fn release(
         .copied()
         .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id))
         .collect();
-    let outcome = async {
-        moves::cordon(job, cluster, &to_cordon).await?;
-
-        // With fewer brokers, first lower `min.insync.replicas` and then the replication factors.
-        let may_rise = false;
-        topics::apply_default(job, cluster, may_rise).await?;
-        let lowered = if brokers.is_empty() {
-            Assignment::new()
-        } else {
-            Factors::new(&job.plan, &job.record()).lowered(&layout)
-        };
-        moves::carry_out(job, cluster, &layout, &lowered).await?;
-        empty_brokers(job, cluster, &brokers).await?;
-
-        // The controllers that stay should vote before the others give up their votes.
-        job.try_for_a_while(async || return_votes(job, cluster).await).await;
-        remove_voters(job, cluster, &voters).await
+    let mut outcome = moves::cordon(job, cluster, &to_cordon).await;
+    if outcome.is_ok() {
+        outcome = hand_over_replicas_and_votes(job, cluster, &layout, leaving).await;
     }
-    .await;
 
     if outcome.is_err() {
         // If this fails too, the next Job finds them in the record.
         drop(moves::uncordon(job, &to_cordon).await);
     }
     outcome
+}
+
+/// Empties the `leaving` brokers, which are cordoned, and removes the `leaving` voters. Before that
+/// it lowers `min.insync.replicas` and the replication factors to what the remaining brokers allow.
+async fn hand_over_replicas_and_votes(
+    job: &Job,
+    cluster: &mut Cluster,
+    layout: &Layout,
+    leaving: &Members,
+) -> Result<(), Failure> {
+    let leaving_brokers = brokers(leaving);
+    let may_rise = false;
+    topics::apply_default(job, cluster, may_rise).await?;
+    let without_surplus = if leaving_brokers.is_empty() {
+        Assignment::new()
+    } else {
+        Factors::new(&job.plan, &job.record()).plan_lowering(layout)
+    };
+    moves::carry_out(job, cluster, layout, &without_surplus).await?;
+    empty_brokers(job, cluster, &leaving_brokers).await?;
+
+    // The controllers that stay should vote before the others give up their votes.
+    job.try_for_a_while(async || return_votes(job, cluster).await).await;
+    remove_voters(job, cluster, &controllers(leaving)).await
 }
 
 /// The moves that empty brokers, if all of their replicas can leave.
@@ -211,10 +230,10 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
             let voters =
                 quorum.current_voters.iter().filter(|voter| leaving.contains(&voter.replica_id));
             let next = voters.min_by_key(|voter| {
-                // `false` sorts first: a voter that does not follow, and then one that is not active.
-                let follows = layout.voters.get(&voter.replica_id).copied();
+                // `false` sorts first: a voter that is down, and then one that is not active.
+                let is_up = layout.voters.get(&voter.replica_id).copied();
                 let is_active = voter.replica_id == quorum.leader_id;
-                (follows, is_active)
+                (is_up, is_active)
             });
             let Some(voter) = next else { return Ok(()) };
 
@@ -233,8 +252,8 @@ async fn remove_voters(job: &Job, cluster: &mut Cluster, leaving: &Ids) -> Resul
     .await
 }
 
-/// Makes voters of the planned controllers that run, but only observe. A controller that has lost its
-/// vote does not ask for it again.
+/// Adds to the voters each planned controller that runs, but is only an observer. A controller that
+/// has lost its vote does not ask for it again.
 async fn return_votes(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let quorum = quorum::describe(cluster).await?;
     // The leader reports its own clock as its last fetch, which is thus the latest one.
@@ -292,57 +311,87 @@ pub(super) async fn await_members(job: &Job, cluster: &mut Cluster) -> Result<()
     .await
 }
 
-/// Unregisters the nodes that the plan has dropped, once their pods are gone.
+/// Unregisters the nodes that the plan has dropped, once their pods are gone, and records that their
+/// volumes are no longer needed. Any votes or replicas that they still have are moved away first.
 pub(super) async fn unregister_departed(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     let members = job.plan.members();
-    let controllers = &mut job.controllers()?;
-    // Wait until the pods of the dropped nodes are gone, and list the brokers and the controllers
-    // that are still registered.
-    let (brokers, voters) = until(job.timeout(), async || {
+    let controller_client = &mut job.controllers()?;
+    let (brokers, controllers) = until(job.timeout(), async || {
         let pods = job.pods().await?;
-        // A controller that has restarted after it gave up its vote has taken the vote again.
-        // Remove such votes in each attempt, while the pods still exist, because the quorum may
-        // need those very nodes to agree to it.
-        let of_controllers = true;
-        let voters = departed(job, controllers, of_controllers).await?;
-        remove_voters(job, cluster, &voters).await?;
-        for pod in pods {
-            ensure(members.contains_key(name(&pod)), || format!("{} still exists", name(&pod)))?;
-        }
+        // A controller that restarts takes its vote again, even if it is about to leave. Do not wait
+        // for its pod to go before removing that vote: the quorum may need the node to agree to it.
+        let controllers = departed_controllers(job, controller_client).await?;
+        remove_voters(job, cluster, &controllers).await?;
 
-        let of_controllers = false;
-        Ok((departed(job, cluster, of_controllers).await?, voters))
+        check_only_planned_pods_exist(&pods, &members)?;
+        Ok((departed_brokers(job, cluster).await?, controllers))
     })
     .await?;
 
-    // A broker may have been removed without the Job before the upgrade, and so still have replicas.
+    // A broker still has replicas if the first Job was skipped when its pod was removed.
     if !brokers.is_empty() {
         moves::take_over(job, cluster, &brokers).await?;
         empty_brokers(job, cluster, &brokers).await?;
     }
 
-    for broker_id in brokers {
-        // A cordon would outlive the registration, and keep replicas away from the next broker with this id.
-        moves::uncordon(job, &[broker_id].into()).await?;
-        let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
-        // "Not registered" counts as success, since an earlier attempt may have succeeded.
-        until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
-            .await?;
-        say(&format!("broker {broker_id} is unregistered\n"));
+    for id in brokers {
+        unregister_broker(job, cluster, id).await?;
     }
-    for controller_id in voters {
-        let request = UnregisterControllerRequest { controller_id, ..Default::default() };
-        until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop)))
-            .await?;
-        say(&format!("controller {controller_id} is unregistered\n"));
+    for id in controllers {
+        unregister_controller(job, cluster, id).await?;
     }
 
-    // Note the pods whose volumes are no longer needed.
     job.note(|record| {
         record.departed =
             record.volumes.keys().filter(|pod| !members.contains_key(*pod)).cloned().collect()
     })
     .await
+}
+
+/// Fails while a pod exists that is not among the planned `members`.
+fn check_only_planned_pods_exist(pods: &[Value], members: &Members) -> Result<(), Failure> {
+    for pod in pods {
+        ensure(members.contains_key(name(pod)), || format!("{} still exists", name(pod)))?;
+    }
+    Ok(())
+}
+
+/// Removes a broker's registration. It may be gone already, since an earlier attempt may have succeeded.
+async fn unregister_broker(
+    job: &Job,
+    cluster: &mut Cluster,
+    broker_id: NodeId,
+) -> Result<(), Failure> {
+    // A cordon would outlive the registration, and keep replicas away from the next broker with this id.
+    moves::uncordon(job, &[broker_id].into()).await?;
+    let request = UnregisterBrokerRequest { broker_id, ..Default::default() };
+    until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop))).await?;
+    say(&format!("broker {broker_id} is unregistered\n"));
+    Ok(())
+}
+
+/// Removes a controller's registration, which may be gone already.
+async fn unregister_controller(
+    job: &Job,
+    cluster: &mut Cluster,
+    controller_id: NodeId,
+) -> Result<(), Failure> {
+    let request = UnregisterControllerRequest { controller_id, ..Default::default() };
+    until(job.timeout(), async || unless_unknown(cluster.call(&request).await.map(drop))).await?;
+    say(&format!("controller {controller_id} is unregistered\n"));
+    Ok(())
+}
+
+/// The registered brokers that the plan does not have.
+async fn departed_brokers(job: &Job, cluster: &mut Cluster) -> Result<Ids, Failure> {
+    let of_controllers = false;
+    departed(job, cluster, of_controllers).await
+}
+
+/// The registered controllers that the plan does not have.
+async fn departed_controllers(job: &Job, controller_client: &mut Cluster) -> Result<Ids, Failure> {
+    let of_controllers = true;
+    departed(job, controller_client, of_controllers).await
 }
 
 /// The registered brokers, or controllers, that the plan has dropped.

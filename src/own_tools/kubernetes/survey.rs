@@ -70,7 +70,7 @@ impl Found {
 /// been in a cluster, or has no volume, and no broker answers. In doubt it is `Unknown`.
 pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result<State, Failure> {
     // Before an installation, the files with the Job's credentials do not exist.
-    let Ok(pool) = connections(job) else { return Ok(State::Unknown) };
+    let Ok(connection_pool) = connections(job) else { return Ok(State::Unknown) };
     if found.members.is_empty() {
         return Ok(State::Unknown);
     }
@@ -83,7 +83,11 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
     let mut unformed = Ids::new();
     let mut refusal = None;
     for address in job.plan.controllers.split(',').map(str::to_owned).chain(leaving_controllers) {
-        match timeout(ANSWER_MAX, membership::ask(&pool, &address, ListenerKind::Controller)).await
+        match timeout(
+            ANSWER_MAX,
+            membership::ask(&connection_pool, &address, ListenerKind::Controller),
+        )
+        .await
         {
             Ok(Ok(answer)) => match answer.report.stage {
                 // This controller has never been in a cluster.
@@ -99,7 +103,8 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
     }
 
     // A refused login does not count if another controller has accepted it.
-    ensure(refusal.is_none() || !unformed.is_empty(), || {
+    let has_any_accepted = !unformed.is_empty();
+    ensure(refusal.is_none() || has_any_accepted, || {
         format!(
             "new pods could not reach the nodes that run: {}. The password in the Secret {}-nodes must stay, and \
              ca.crt must also have the authority of their certificates. Otherwise {}",
@@ -119,7 +124,8 @@ pub(super) async fn state(job: &Job, found: &Found, leaving: &Members) -> Result
         return Ok(State::Unknown);
     }
 
-    // A broker that answers is in a cluster, whose controllers have lost their volumes.
+    // A broker that answers has been in a cluster, whose controllers have lost their volumes. So it
+    // is not certain that no cluster has formed.
     let answer = job.client(&job.plan.brokers)?.within(ANSWER_MAX / 2).any().await;
     Ok(if answer.is_ok() { State::Unknown } else { State::Unformed })
 }

@@ -128,13 +128,13 @@ fn replicas_are_added_in_other_racks_and_removed_only_with_a_reason() {
     };
     let none = Record::default();
     let mut layout = Layout::for_tests(&["a", "a", "b"], &[&[1], &[2, 3, 1]]);
-    let raised = factors(3, Some(2), &none).raised(&layout).expect("there is room");
+    let raised = factors(3, Some(2), &none).plan_raising(&layout).expect("there is room");
     assert_eq!(Vec::from_iter(raised.into_values()), [[1, 3]]);
-    assert!(factors(1, None, &none).lowered(&layout).is_empty());
+    assert!(factors(1, None, &none).plan_lowering(&layout).is_empty());
     let own = factors(1, None, &Record { raised: [("t".to_owned(), (1, 3))].into(), ..none });
-    assert_eq!(Vec::from_iter(own.lowered(&layout).into_values()), [[1]]);
+    assert_eq!(Vec::from_iter(own.plan_lowering(&layout).into_values()), [[1]]);
     layout.partitions.values_mut().for_each(|partition| partition.in_sync = vec![2]);
-    assert_eq!(Vec::from_iter(own.lowered(&layout).into_values()), [[2]]);
+    assert_eq!(Vec::from_iter(own.plan_lowering(&layout).into_values()), [[2]]);
 }
 
 #[test]

@@ -26,13 +26,20 @@ pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// The most topics that one request describes.
 pub(super) const REQUEST_MAX: usize = 500;
 
+/// The numbers of partitions and replicas of an existing topic.
+#[derive(Clone, Copy)]
+struct TopicSize {
+    partitions: usize,
+    replicas: usize,
+}
+
 /// The state of the cluster's topics.
 #[derive(Default)]
 struct Present {
-    /// The partitions and the replicas of each topic.
-    sizes: BTreeMap<String, (usize, usize)>,
+    /// All existing topics, by name.
+    topics: BTreeMap<String, TopicSize>,
     /// The own settings of the topics that are in the plan or in the record.
-    own: BTreeMap<String, Settings>,
+    topic_settings: BTreeMap<String, Settings>,
     /// The dynamic settings of all brokers.
     cluster_wide: Settings,
 }
@@ -52,9 +59,8 @@ impl Present {
                 .map(|partition| partition.replica_nodes.len())
                 .min()
                 .unwrap_or(0);
-            present
-                .sizes
-                .insert(topic.name.unwrap_or_default(), (topic.partitions.len(), replicas));
+            let size = TopicSize { partitions: topic.partitions.len(), replicas };
+            present.topics.insert(topic.name.unwrap_or_default(), size);
         }
 
         let named: BTreeSet<_> = job
@@ -63,10 +69,15 @@ impl Present {
             .iter()
             .map(|topic| topic.name.clone())
             .chain(job.record().topics.into_keys())
-            .filter(|name| present.sizes.contains_key(name))
+            .filter(|name| present.topics.contains_key(name))
             .collect();
-        present.own = own_settings(cluster, &Vec::from_iter(named)).await?;
+        present.topic_settings = own_settings(cluster, &Vec::from_iter(named)).await?;
         Ok(present)
+    }
+
+    /// The configuration that nodes will have, if the Job knows every one of its settings.
+    fn complete_config(&self, job: &Job, known: Option<&Known>) -> Option<Config> {
+        self.config(job, known, "")
     }
 
     /// The configuration that nodes will have, unless a setting that begins with `needed` is unknown.
@@ -91,10 +102,10 @@ impl Present {
         let wanted: BTreeMap<_, _> =
             job.plan.topics.iter().map(|topic| (&topic.name, &topic.config)).collect_map();
 
-        let names: BTreeSet<_> = self.own.keys().chain(wanted.keys().copied()).collect();
+        let names: BTreeSet<_> = self.topic_settings.keys().chain(wanted.keys().copied()).collect();
         let mut changes = BTreeMap::new();
         for name in names {
-            let current = self.own.get(name);
+            let current = self.topic_settings.get(name);
             let wanted = wanted.get(name).copied();
             let overrides = match (current, recorded.get(name)) {
                 (None, _) => Overrides::default(),
@@ -122,7 +133,7 @@ pub(super) async fn dynamic_settings(
 }
 
 /// Fails if the cluster would refuse a topic of the plan: for its settings, its name, or a rule for
-/// topics. Without a `cluster`, there are taken to be no topics yet, and rules are not checked.
+/// topics. Without a running `cluster`, every topic counts as new, and rules are not checked.
 pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<(), Failure> {
     let present = match cluster {
         Some(cluster) if !job.plan.topics.is_empty() => {
@@ -130,41 +141,12 @@ pub(super) async fn check(job: &Job, cluster: Option<&mut Cluster>) -> Result<()
         }
         _ => None,
     };
-    let knows_topics = present.is_some();
-    let present = present.unwrap_or_default();
 
-    // The configuration that the brokers will have. It is `None` if the Job does not know one of the
-    // settings that begin with the given prefix, which here is empty and so covers all of them.
-    let config = present.config(job, Known::for_brokers(&job.plan).as_ref(), "");
-    let controllers = Known::for_controllers(&job.plan);
-    // A topic that is older than a rule need not meet it, so rules can be checked only if the
-    // existing topics are known.
-    let rules = if knows_topics {
-        present
-            .config(job, controllers.as_ref(), "")
-            .and_then(|config| TopicRules::from_config(&config))
-    } else {
-        None
-    };
-
-    let mut checker = Checker {
-        changes: present.changes(job),
-        // Kafka refuses a topic whose name differs from another's only in dots and underscores.
-        names: present
-            .sizes
-            .keys()
-            .map(|name| (name.replace('.', "_"), name.clone()))
-            .collect_map(),
-        present,
-        config,
-        controllers,
-        rules,
-    };
-    let outcomes = job
-        .plan
-        .topics
-        .iter()
-        .map(|topic| checker.check(topic).map_err(|why| topic_failure(&topic.name, why)));
+    let mut checker = Checker::new(job, present);
+    let mut outcomes = Vec::new();
+    for topic in &job.plan.topics {
+        outcomes.push(checker.check(topic).map_err(|why| topic_failure(&topic.name, why)));
+    }
     combine_failures(outcomes)
 }
 
@@ -183,6 +165,28 @@ struct Checker {
 }
 
 impl Checker {
+    /// Prepares the checks. `present` is `None` if the cluster's topics have not been read.
+    fn new(job: &Job, present: Option<Present>) -> Self {
+        let knows_topics = present.is_some();
+        let present = present.unwrap_or_default();
+        let config = present.complete_config(job, Known::for_brokers(&job.plan).as_ref());
+        let controllers = Known::for_controllers(&job.plan);
+
+        // A topic that is older than a rule need not meet it, so rules can be checked only if the
+        // existing topics are known.
+        let rules = if knows_topics {
+            let controller_config = present.complete_config(job, controllers.as_ref());
+            controller_config.and_then(|config| TopicRules::from_config(&config))
+        } else {
+            None
+        };
+
+        let changes = present.changes(job);
+        let names =
+            present.topics.keys().map(|name| (name.replace('.', "_"), name.clone())).collect_map();
+        Self { present, changes, names, config, controllers, rules }
+    }
+
     /// Fails with the reason why the cluster would refuse `topic`. Checks the values of its
     /// settings and its name. Then, as far as the Job knows the nodes' configuration, checks that
     /// the brokers would accept the change of settings, and that it breaks no rule for topics.
@@ -199,7 +203,7 @@ impl Checker {
         let (Some(config), Some(change)) = (&self.config, self.changes.get(name)) else {
             return Ok(());
         };
-        let current = self.present.own.get(name);
+        let current = self.present.topic_settings.get(name);
         let settings = &change.applied_to(current.unwrap_or(&Settings::new()));
         // A new topic has no earlier settings, so its planned ones stand in for them.
         dynamic::validate_topic_change(config, current.unwrap_or(settings), settings)
@@ -213,8 +217,8 @@ impl Checker {
                 .count_or_default(topic.replicas.map(i32::from), "default.replication.factor"),
             settings,
         };
-        let broken = match current.zip(self.present.sizes.get(name)) {
-            Some((settings, &(count, factor))) => {
+        let broken = match current.zip(self.present.topics.get(name)) {
+            Some((settings, &TopicSize { partitions: count, replicas: factor })) => {
                 let old =
                     topic_rules::Topic { name, partitions: count, replicas: factor, settings };
                 // An existing topic never loses partitions, and is taken to lose replicas only if
@@ -295,15 +299,18 @@ pub(super) async fn apply(
     let present = cluster.retry(async |cluster| Present::read(job, cluster).await).await?;
     let changes = present.changes(job);
 
-    // Record the changes first. A topic's entry becomes final when its change has succeeded.
+    // The record says which settings of each topic come from the chart. The Job may end at any
+    // moment, so it first records `during`, which fits both the old and the new settings. A topic's
+    // entry becomes `after` once its change has succeeded.
     let mut recorded: BTreeMap<_, _> =
         changes.iter().map(|(name, change)| (name.clone(), change.during.clone())).collect_map();
     job.note(|record| record.topics.clone_from(&recorded)).await?;
 
-    // First change the settings of the topics that exist. `kept` are the settings that stay although
-    // they have left the plan.
+    // Change the settings of the topics that exist.
     let mut outcomes = Vec::new();
-    for (name, change) in changes.into_iter().filter(|(name, _)| present.sizes.contains_key(name)) {
+    for (name, change) in changes.into_iter().filter(|(name, _)| present.topics.contains_key(name))
+    {
+        // These settings stay although they have left the plan.
         for key in &change.kept {
             complain(&format!(
                 "topic {name} keeps {key}, which protects its records: give another value to change it\n"
@@ -317,13 +324,12 @@ pub(super) async fn apply(
         }
     }
 
+    // Create the missing topics and partitions.
     for topic in &job.plan.topics {
-        let count = present
-            .sizes
-            .get(&topic.name)
-            .map(|(count, _)| i32::try_from(*count).unwrap_or(i32::MAX));
+        let size = present.topics.get(&topic.name);
+        let partition_count = size.map(|size| i32::try_from(size.partitions).unwrap_or(i32::MAX));
         outcomes.push(
-            create_or_grow(cluster, topic, count, may_create)
+            create_or_grow(cluster, topic, partition_count, may_create)
                 .await
                 .map_err(|failure| topic_failure(&topic.name, failure.why)),
         );
@@ -346,52 +352,70 @@ pub(super) async fn alter(
     cluster.retry(async |cluster| settings::alter(cluster, change.clone()).await).await
 }
 
-/// Creates a topic, or adds partitions to it. `count` is its present number of partitions, if it
-/// exists.
+/// Creates a topic, or adds partitions to it. `partition_count` is its present number of partitions,
+/// or `None` if it does not exist. Without `may_create`, it fails instead of doing either.
 async fn create_or_grow(
     cluster: &mut Cluster,
     topic: &Topic,
-    count: Option<i32>,
+    partition_count: Option<i32>,
     may_create: bool,
 ) -> Result<(), Failure> {
-    let Topic { name, partitions, replicas, config } = topic;
-    // The topic exists, and has enough partitions, or the plan states no number.
-    if let Some(count) = count.filter(|count| Some(*count) >= *partitions) {
-        // A topic with too many partitions only gets a warning. A failure would make it impossible
-        // to roll back to a revision with fewer partitions, whose values cannot be edited.
-        if partitions.is_some_and(|wanted| wanted < count) {
-            complain(&format!("topic {name} keeps its {count} partitions: it cannot get fewer\n"));
+    let name = &topic.name;
+    if let Some(count) = partition_count {
+        match topic.partitions {
+            // A topic with too many partitions only gets a warning. A failure would make it impossible
+            // to roll back to a revision with fewer partitions, whose values cannot be edited.
+            Some(wanted) if wanted < count => {
+                complain(&format!(
+                    "topic {name} keeps its {count} partitions: it cannot get fewer\n"
+                ));
+                return Ok(());
+            }
+            Some(wanted) if wanted > count => {}
+            _ => return Ok(()),
         }
-        return Ok(());
     }
-
     ensure(may_create, || "it lacks partitions".to_owned())?;
 
-    // Some settings can only be set once the topic exists. -1 asks for the brokers' default.
+    // Clients may create or delete the topic at any moment, so the controller decides if it exists.
+    let is_created = create_if_missing(cluster, topic).await?;
+    if is_created { Ok(()) } else { grow(cluster, topic).await }
+}
+
+/// The planned settings of `topic`, in the form that [`alter`] takes.
+fn planned_values(topic: &Topic) -> impl Iterator<Item = (String, Option<String>)> {
+    topic.config.clone().into_iter().map(|(key, value)| (key, Some(value)))
+}
+
+/// Creates `topic` with its settings. Returns `false` if it exists already.
+async fn create_if_missing(cluster: &mut Cluster, topic: &Topic) -> Result<bool, Failure> {
+    let Topic { name, partitions, replicas, config } = topic;
+    // The `LATE` settings can only be set once the topic exists.
     let (late, initial): (Settings, Settings) =
-        config.clone().into_iter().partition(|(key, _)| LATE.contains(&&**key));
+        config.clone().into_iter().partition(|(key, _)| LATE.contains(&key.as_str()));
+    // -1 asks for the brokers' default.
     let new = topics::new(name, partitions.unwrap_or(-1), replicas.unwrap_or(-1), initial);
     let request = topics::create_request(vec![new], TIMEOUT_MS);
-    let all_settings = config.clone().into_iter().map(|(key, value)| (key, Some(value)));
 
     match cluster.retry(async |cluster| cluster.call(&request).await).await {
-        Ok(_) => {
-            say(&format!("topic {name} is created\n"));
-            if !late.is_empty() {
-                alter(cluster, name, all_settings).await?;
-            }
-            return Ok(());
-        }
-        Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+        Ok(_) => say(&format!("topic {name} is created\n")),
+        Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
+    if !late.is_empty() {
+        alter(cluster, name, planned_values(topic)).await?;
+    }
+    Ok(true)
+}
 
-    // The topic exists: either it only lacks partitions, or a client has created it a moment ago,
-    // without the settings.
-    alter(cluster, name, all_settings).await?;
+/// Gives an existing topic the partitions that it lacks. It also gets its settings, since a client
+/// may have created it a moment ago, without them.
+async fn grow(cluster: &mut Cluster, topic: &Topic) -> Result<(), Failure> {
+    let name = &topic.name;
+    alter(cluster, name, planned_values(topic)).await?;
     let existing =
         cluster.retry(async |cluster| topics::find(cluster, name).await).await?.partitions;
-    if let Some(wanted) = *partitions
+    if let Some(wanted) = topic.partitions
         && usize::try_from(wanted).is_ok_and(|wanted| wanted > existing.len())
     {
         topics::add_partitions(cluster, [(name.clone(), None)], wanted, TIMEOUT_MS).await?;

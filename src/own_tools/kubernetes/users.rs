@@ -24,7 +24,8 @@ use vltava_tools::say;
 /// Brings credentials and ACLs in line with the plan: adds the new ACLs, deletes the users and ACLs
 /// that have left the plan, and sets each password.
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
-    // Note which Secrets are in use, so that a later Job does not replace a missing one.
+    // Note which Secrets are in use. If one goes missing, a later Job then fails, instead of making
+    // a new password that would shut the clients out.
     job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
     // The plan has no list of users if the cluster has no authentication.
     let Some(users) = &job.plan.users else { return Ok(()) };
@@ -37,8 +38,8 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     // Record the old and the new ACLs first, so that the next run knows of everything that this one
     // may have made before it failed.
     let mut old_and_new = recorded.clone();
-    for (user, rules) in &wanted {
-        old_and_new.entry(user.clone()).or_default().extend(rules.iter().cloned());
+    for (user, user_acls) in &wanted {
+        old_and_new.entry(user.clone()).or_default().extend(user_acls.iter().cloned());
     }
     job.note(|record| record.users = old_and_new).await?;
 

@@ -25,11 +25,11 @@ use vltava_protocol::types::Millis;
 /// A larger clock skew is reported.
 const SKEW_MAX_MS: Millis = 5_000;
 const DESCRIBE: &str = "vltava cluster-mirrors --describe shows each partition";
-const CONFIGURE: &str = "change the setting at the destination: vltava configs --alter";
-const SETTING: &str = "see the sync status in vltava cluster-mirrors --describe; a setting in mirror.topic.properties.exclude is \
+const CONFIGURE_ADVICE: &str = "change the setting at the destination: vltava configs --alter";
+const SETTING_ADVICE: &str = "see the sync status in vltava cluster-mirrors --describe; a setting in mirror.topic.properties.exclude is \
      changed with vltava configs --alter";
 const UNNEEDED: &str = "nothing, unless clients use them too";
-const COPY: &str =
+const COPY_ADVICE: &str =
     "see the sync status in vltava cluster-mirrors --describe, and mirror.groups.include";
 
 /// The differences that a person has accepted.
@@ -116,16 +116,7 @@ pub(super) fn judge(
     for described in running {
         check_progress(&mut notes, described);
         let name = &described.topic;
-        // The source hides (masks) some fields from users who lack a permission. If the link's user
-        // lacks it, the mirrored records have arrived without those fields.
-        if described.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
-            let cause =
-                "records have arrived without their masked fields, and a failover loses them";
-            let next = "give the link's user Read on /tags/TAG/TOPIC and mirror the topic again, or set \
-                        mirror.accept.masked.records=true";
-            let level = if accepted.masked_records { Difference } else { Obstacle };
-            notes.add(level, "masks", name, cause, next);
-        }
+        check_masked_records(&mut notes, described, accepted);
 
         match source.topics.get(name).zip(destination.topics.get(name)) {
             // The settings are empty if the user may not read them.
@@ -186,6 +177,18 @@ pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> b
     })
 }
 
+/// Notes a mirror whose records have arrived without some fields. The source hides (masks) those
+/// from users who lack a permission, such as the link's user.
+fn check_masked_records(notes: &mut Notes, described: &Described, accepted: &Accepted) {
+    if described.partitions.iter().any(|status| status.stored.masked_from.is_some()) {
+        let cause = "records have arrived without their masked fields, and a failover loses them";
+        let next = "give the link's user Read on /tags/TAG/TOPIC and mirror the topic again, or set \
+                    mirror.accept.masked.records=true";
+        let level = if accepted.masked_records { Difference } else { Obstacle };
+        notes.add(level, "masks", &described.topic, cause, next);
+    }
+}
+
 /// Notes the source's topics that are not among the `mirrored` ones, and a source that cannot be
 /// fenced, which means made to refuse writes.
 fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
@@ -196,7 +199,8 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
 
     // `mirrored_back` lists the topics that the source mirrors from the destination. A source that
     // cannot answer this question does not support fencing either.
-    if source.mirrored_back.is_none() {
+    let supports_fencing = source.mirrored_back.is_some();
+    if !supports_fencing {
         let cause = "it runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no client on";
         notes.add(
             Difference,
@@ -321,7 +325,7 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
             && here < there
         {
             let cause = format!("{key} is lower than at the source: {harm}");
-            notes.add(Obstacle, kind, name, cause, SETTING);
+            notes.add(Obstacle, kind, name, cause, SETTING_ADVICE);
         }
     }
 
@@ -330,7 +334,7 @@ fn compare_settings(notes: &mut Notes, name: &str, in_source: &Topic, in_destina
         let there = list_setting(in_source, key);
         if here != there {
             let cause = format!("{key} is {}, at the source {}", list_some(here), list_some(there));
-            notes.add(level, "settings", name, cause, SETTING);
+            notes.add(level, "settings", name, cause, SETTING_ADVICE);
         }
     }
 }
@@ -351,7 +355,8 @@ fn is_validated(topic: &Topic) -> bool {
 }
 
 /// Compares what a mirror does not take over from its source topic: the topic id, storage in an
-/// object store, encryption, and the validation of schemas.
+/// object store, encryption, and the validation of schemas. `accepted` names the topics that may
+/// leave their object store.
 fn compare_features(
     notes: &mut Notes,
     name: &str,
@@ -359,6 +364,7 @@ fn compare_features(
     in_destination: &Topic,
     accepted: &Accepted,
 ) {
+    // A zero id means that the source has no topic ids.
     if in_source.id != in_destination.id && !in_source.id.is_zero() {
         let cause = "the topic has another id here: running clients of franz-go, and share consumers, need a restart";
         let next = "restart them after the move; or delete a mirror that 0.3.0 or you have created, and start it again";
@@ -380,12 +386,12 @@ fn compare_features(
 
     if is_encrypted(in_source) && !is_encrypted(in_destination) {
         let cause = "only the source has an encryption.key: the records may be unencrypted here";
-        notes.add(Difference, "encryption", name, cause, CONFIGURE);
+        notes.add(Difference, "encryption", name, cause, CONFIGURE_ADVICE);
     }
 
     if is_validated(in_source) && !is_validated(in_destination) {
         let cause = "only the source validates schema ids: any record would be accepted";
-        notes.add(Difference, "validation", name, cause, CONFIGURE);
+        notes.add(Difference, "validation", name, cause, CONFIGURE_ADVICE);
     }
 }
 
@@ -403,14 +409,14 @@ fn compare_masks(notes: &mut Notes, name: &str, in_source: &Topic, in_destinatio
         && tags_in(&in_destination.settings).next().is_some()
     {
         let cause = "the strategies for subjects differ: readers without the right to the tags get no values";
-        notes.add(Obstacle, "masks", name, cause, CONFIGURE);
+        notes.add(Obstacle, "masks", name, cause, CONFIGURE_ADVICE);
     }
     if tags_in(&in_source.settings)
         .any(|tag| tags_in(&in_destination.settings).all(|other| other != tag))
     {
         let cause =
             "masked.tags lacks tags of the source: every reader sees those fields if they arrive";
-        notes.add(Difference, "masks", name, cause, SETTING);
+        notes.add(Difference, "masks", name, cause, SETTING_ADVICE);
     }
 }
 
@@ -438,7 +444,7 @@ fn compare_groups(
         }
         if is_missing {
             let cause = "offsets are missing at the destination: auto.offset.reset would decide";
-            notes.add(Obstacle, "groups", group, cause, COPY);
+            notes.add(Obstacle, "groups", group, cause, COPY_ADVICE);
         } else if read_again > 0 {
             let cause = "these groups would read this many records again";
             let next = "lower mirror.sync.interval.ms; a graceful stop copies the last offsets";
@@ -524,7 +530,7 @@ fn compare_quotas(notes: &mut Notes, source: &Side, destination: &Side) {
         }
         for quota in in_destination.difference(in_source) {
             let cause = "quotas that only the destination has";
-            notes.add(Difference, "quotas", quota, cause, CONFIGURE);
+            notes.add(Difference, "quotas", quota, cause, CONFIGURE_ADVICE);
         }
     }
 }

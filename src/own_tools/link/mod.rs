@@ -42,9 +42,10 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     }
 
     let link = mirrors::link(cluster, parsed.value("mirror").unwrap_or_default()).await?;
-    let mut source = mirrors::source(parsed, &link)?;
+    let mut source = mirrors::source_for_moving_clients(parsed, &link)?;
+    let switched_topics = None;
     let (findings, may_hide_obstacles) =
-        findings(parsed, &mut source, cluster, &link, None).await?;
+        findings(parsed, &mut source, cluster, &link, switched_topics).await?;
 
     let from = link.get(BOOTSTRAP).unwrap_or_default();
     let report = Report {

@@ -218,7 +218,7 @@ pub(super) fn text(topics: &[Described]) -> String {
 
     // A topic's `handover` says whether the source refuses writes to it now. If the topics differ,
     // print the first of these texts that applies, which is the one that needs the most care.
-    let fates = [
+    let fence_notices = [
         (Handover::Unfenced, "The source cannot be fenced: keep its producers away from it.\n"),
         (
             Handover::FenceDue,
@@ -227,12 +227,12 @@ pub(super) fn text(topics: &[Described]) -> String {
         (Handover::Fenced, "The source is fenced, and keeps its records.\n"),
     ];
     let handovers: Vec<_> = topics.iter().filter_map(|topic| topic.mirror.handover).collect();
-    let source = fates
+    let fence_notice = fence_notices
         .into_iter()
         .find(|(handover, _)| handovers.contains(handover))
         .map_or("", |(_, text)| text);
     format!(
-        "{}\n{verdict}{caveats}{source}These topics accept writes now.\n",
+        "{}\n{verdict}{caveats}{fence_notice}These topics accept writes now.\n",
         columns(&heads, &rows)
     )
 }

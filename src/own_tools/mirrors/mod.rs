@@ -125,7 +125,8 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let action = parse_action(parsed)?;
     let name = parsed.value("mirror").unwrap_or_default();
 
-    // Most actions print their own result. Those that change the link itself yield a word for it.
+    // Most actions print their own result. The others yield a past participle, which is printed
+    // below, and is the key in the JSON output.
     let done = match action {
         "list" | "describe" => return show(parsed, cluster).await,
         "start" => return start::start(parsed, cluster, name).await,
@@ -226,39 +227,51 @@ pub(super) async fn link(cluster: &mut Cluster, name: &str) -> Result<Link, Fail
     }
 }
 
-/// Creates a client for the source cluster of a link. Its address is that of `--source-server`, of
-/// `--source-profile`, or of the link. The brokers do not reveal the link's secrets, so a source that
-/// is not PLAINTEXT needs the user's own credentials.
-pub(super) fn source(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
-    // The callers are `--start`, and the commands that move clients or check such a move. No client
-    // can move over a link that renames topics with a prefix. Nor can it over an *offer*, which is
-    // the source's end of a link, and merely opens connections for the destination.
-    if !parsed.has("start") && (link.prefix().is_some() || link.is_offer()) {
+/// Fails unless clients can move over `link`. They cannot if it renames topics with a prefix, or if
+/// it is an *offer*: the source's end of a link, which merely opens connections for the destination.
+fn check_clients_can_move(link: &Link) -> Result<(), Failure> {
+    if link.prefix().is_some() || link.is_offer() {
         return Err(Failure::new(format!(
             "no client can move over '{}', which renames topics or only opens connections: `cluster-mirrors --describe` \
              shows its state",
             link.name
         )));
     }
+    Ok(())
+}
 
+/// Creates a client for the source of a link, for a command that moves clients over the link or
+/// checks such a move. Fails if the link does not allow that.
+pub(super) fn source_for_moving_clients(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
+    check_clients_can_move(link)?;
+    source_client(parsed, link)
+}
+
+/// Creates a client for the source cluster of a link. Its address is that of `--source-server`, of
+/// `--source-profile`, or of the link. The brokers do not reveal the link's secrets, so a source that
+/// is not PLAINTEXT needs the user's own credentials.
+fn source_client(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     if parsed.has("source-profile") && parsed.has("source-config") {
         return Err(Failure::misread("--source-profile and --source-config exclude each other"));
     }
+    // These come from whichever of the two options is given.
     let properties = properties(parsed, "source-config")?;
+
     let protocol = link.protocol();
     let profile_server =
         if parsed.has("source-profile") { tool::property(&properties, BOOTSTRAP) } else { None };
-    let server = parsed.value("source-server").or(profile_server);
-    if protocol != "PLAINTEXT" && server.is_none() && !parsed.has("source-config") {
+    let given_server = parsed.value("source-server").or(profile_server);
+    if protocol != "PLAINTEXT" && given_server.is_none() && !parsed.has("source-config") {
         return Err(Failure::misread(format!(
             "this command asks the source itself, which uses {protocol}: give --source-config or --source-profile"
         )));
     }
 
-    let server = server.or(link.get(BOOTSTRAP)).unwrap_or_default();
-    // The last argument is the client id.
-    let cluster = tool::cluster(server, &properties, "adminclient-2")
-        .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let server = given_server.or(link.get(BOOTSTRAP)).unwrap_or_default();
+    let client_id = "adminclient-2";
+    // Nothing is connected yet, so a failure is a mistake in the address or the properties.
+    let cluster = tool::cluster(server, &properties, client_id)
+        .map_err(|error| Failure::misread(Failure::from(error).why))?;
     Ok(cluster.within(SOURCE_TIMEOUT))
 }
 

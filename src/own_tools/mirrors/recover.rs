@@ -34,7 +34,6 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     if is_dry {
         let names = Vec::from_iter(topics.iter().map(|described| described.topic.clone()));
         let results = mirrors::many::rehearse(cluster, &names, action).await;
-        // `accepted` prints the refusals, and returns the other topics.
         let is_accepted = accepted(names, &results).len() == topics.len();
         let json = json!({"retried": [], "truncated": false, "cuts": cuts});
         print(parsed, &json, "this is a dry run: nothing is retried or truncated\n");
@@ -42,9 +41,9 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     }
 
     let retried = change_each(cluster, &topics, action).await;
-    let truncated = truncates && cuts.iter().any(|cut| retried.contains(&cut.topic));
+    let has_truncated = truncates && cuts.iter().any(|cut| retried.contains(&cut.topic));
     let lines: Vec<_> = retried.iter().map(|topic| format!("retried {topic}\n")).collect();
-    let json = json!({"retried": retried, "truncated": truncated, "cuts": cuts});
+    let json = json!({"retried": retried, "truncated": has_truncated, "cuts": cuts});
     print(parsed, &json, &lines.concat());
     Ok(if retried.len() == topics.len() { 0 } else { FAILED })
 }

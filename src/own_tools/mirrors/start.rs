@@ -20,67 +20,100 @@ use vltava_protocol::mirrors::questions::TopicsQuestion;
 use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_tools::argparse::Parsed;
 
-/// Starts to mirror the selected topics over the link `name`. If a topic that exists here would lose
-/// records, nothing is started without `--truncate`.
+/// Starts to mirror the selected topics over the link `link_name`. If a topic that exists here would
+/// lose records, nothing is started without `--truncate`.
 pub(super) async fn start(
     parsed: &Parsed,
     cluster: &mut Cluster,
-    name: &str,
+    link_name: &str,
 ) -> Result<i32, Failure> {
     let factor = command::number(parsed, "replication-factor")?
         .map(i16::try_from)
         .transpose()
         .map_err(|_| Failure::misread("--replication-factor is too large"))?;
     let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
-    let link = super::link(cluster, name).await?;
+    let link = super::link(cluster, link_name).await?;
     let source_names = source_topics(parsed, cluster, &link).await?;
-    if let Some(topic) = parsed.value("as") {
-        return start_as(parsed, cluster, &source_names, topic, options).await;
+    // `--as` mirrors a single topic under another name.
+    if let Some(local_name) = parsed.value("as") {
+        return start_as(parsed, cluster, &source_names, local_name, options).await;
     }
 
-    // Find each topic's name in this cluster, which may differ from that at the source: a running
-    // mirror has a name already, and a new one gets it from the link. Skip the running mirrors.
-    let stored = mirrors::stored(cluster, None).await?;
-    let local_names =
-        BTreeMap::from_iter(running(&stored, name).map(|described| {
-            (described.mirror.name_at_source(&described.topic), &described.topic)
-        }));
-    let mirrored: BTreeSet<_> = running(&stored, name).map(|described| &described.topic).collect();
-    let (skipped, topics): (Vec<_>, Vec<_>) = source_names
-        .iter()
-        .map(|topic| match local_names.get(topic.as_str()) {
-            Some(&local_name) => local_name.clone(),
-            None => link.name_here(topic),
-        })
-        .partition(|topic| mirrored.contains(topic));
+    let all_mirrors = mirrors::stored(cluster, None).await?;
+    let running_mirrors = Vec::from_iter(running(&all_mirrors, link_name));
+    let LocalNames { already_mirrored, to_start } =
+        find_local_names(&source_names, &link, &running_mirrors);
 
     // A cut is the records that a partition of an existing topic would lose by becoming a mirror.
-    let mut cuts = preview_cuts(cluster, name, &topics).await?;
-    let is_allowed = cuts.is_empty() || options.truncate;
+    let mut cuts = preview_cuts(cluster, link_name, &to_start).await?;
+    let may_start = cuts.is_empty() || options.truncate;
     let mut started = Vec::new();
-    if is_allowed {
-        let starting = retry_while_link_is_unknown(cluster, async |cluster| {
-            Ok(many::start(cluster, name, &topics, options).await)
-        });
-        // `accepted` prints the refusals, and returns the other topics.
-        started = accepted(topics.clone(), &starting.await?);
+    if may_start {
+        started = start_mirrors(cluster, link_name, &to_start, options).await?;
         // A topic that has not started loses nothing.
         cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
-        // Wait until the leaders know of the start, so that the next command finds the topics.
-        await_leaders(cluster, name, &started).await;
     }
 
-    let mut text = loss::start_text(&cuts, is_allowed);
-    text.extend(skipped.iter().map(|topic| format!("{topic} is mirrored already\n")));
+    let mut text = loss::start_text(&cuts, may_start);
+    text.extend(already_mirrored.iter().map(|topic| format!("{topic} is mirrored already\n")));
     text.extend(started.iter().map(|topic| format!("started {topic}\n")));
-    let truncated = is_allowed && !cuts.is_empty();
-    let json =
-        json!({"started": started, "skipped": skipped, "truncated": truncated, "cuts": cuts});
+    let truncated = may_start && !cuts.is_empty();
+    let json = json!({"started": started, "skipped": already_mirrored, "truncated": truncated, "cuts": cuts});
     print(parsed, &json, &text);
-    Ok(if started.len() == topics.len() { 0 } else { FAILED })
+    Ok(if started.len() == to_start.len() { 0 } else { FAILED })
 }
 
-/// Asks which records those of `topics` that exist in this cluster would lose if `link` mirrored them.
+/// The names in this cluster of the topics that `--start` selects, in the order of their names at
+/// the source.
+#[derive(Default)]
+struct LocalNames {
+    already_mirrored: Vec<String>,
+    to_start: Vec<String>,
+}
+
+/// Finds each topic's name in this cluster, which may differ from that at the source. A running
+/// mirror of `link` has a name already, and a new one gets it from the link.
+fn find_local_names(source_names: &[String], link: &Link, running: &[&Described]) -> LocalNames {
+    let by_source_name =
+        BTreeMap::from_iter(running.iter().map(|described| {
+            (described.mirror.name_at_source(&described.topic), &described.topic)
+        }));
+    let mirrored: BTreeSet<_> = running.iter().map(|described| &described.topic).collect();
+
+    let mut names = LocalNames::default();
+    for source_name in source_names {
+        let local_name = match by_source_name.get(source_name.as_str()) {
+            Some(&local_name) => local_name.clone(),
+            None => link.name_here(source_name),
+        };
+        if mirrored.contains(&local_name) {
+            names.already_mirrored.push(local_name);
+        } else {
+            names.to_start.push(local_name);
+        }
+    }
+    names
+}
+
+/// Starts the mirrors of `topics`, and prints each refusal. Returns the others, in the same order.
+async fn start_mirrors(
+    cluster: &mut Cluster,
+    link_name: &str,
+    topics: &[String],
+    options: Start,
+) -> Result<Vec<String>, Failure> {
+    let results = retry_while_link_is_unknown(cluster, async |cluster| {
+        Ok(many::start(cluster, link_name, topics, options).await)
+    })
+    .await?;
+    let started = accepted(topics.to_vec(), &results);
+    // Wait until the leaders know of the start, so that the next command finds the topics.
+    await_leaders(cluster, link_name, &started).await;
+    Ok(started)
+}
+
+/// Asks which records `topics` would lose if `link` mirrored them. Only a topic that exists in this
+/// cluster can lose any.
 async fn preview_cuts(
     cluster: &mut Cluster,
     link: &str,
@@ -169,6 +202,7 @@ async fn source_topics(
     let has_source_option = ["source-server", "source-config", "source-profile"]
         .iter()
         .any(|option| parsed.has(option));
+    // Each arm yields a sorted set.
     let names = match plain_names(&parsed.values("topics").join(",")) {
         Some(names) => names,
         // A pattern needs the list of topics. The source requires a login that the user has not
@@ -181,8 +215,10 @@ async fn source_topics(
         }
         None => {
             // Otherwise ask the source directly.
-            let metadata =
-                super::source(parsed, link)?.metadata(None, false).await.map_err(|error| {
+            let metadata = super::source_client(parsed, link)?
+                .metadata(None, false)
+                .await
+                .map_err(|error| {
                     Failure::new(format!("the source's topics cannot be listed from here: {error}"))
                 })?;
             let names = metadata.topics.into_iter().filter_map(|topic| topic.name);

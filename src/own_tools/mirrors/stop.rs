@@ -21,68 +21,85 @@ const TIMEOUT_SECONDS: u64 = 120;
 /// The interval between progress messages about the partitions that hold up a mirror's stop.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// Stops the selected mirrors of the link `name`, waits until the topics accept writes, and prints
-/// what was lost. A graceful stop fails unless the source has confirmed that nothing was lost.
+/// Stops the selected mirrors of the link `link_name`, waits until the topics accept writes, and
+/// prints what was lost. A graceful stop fails unless the source has confirmed that nothing was lost.
 pub(super) async fn stop(
     parsed: &Parsed,
     cluster: &mut Cluster,
-    name: &str,
+    link_name: &str,
 ) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
-    let link = super::link(cluster, name).await?;
+    let link = super::link(cluster, link_name).await?;
     let topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
     if topics.is_empty() {
-        return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
+        return Err(Failure::new(format!("cluster mirror '{link_name}' has no such topic")));
     }
 
-    // `Stop` is graceful. The other two fail over at once, and `Detach` does not fence the source.
-    let action = if !parsed.has("now") {
-        Action::Stop
-    } else if parsed.has("no-fence") {
-        Action::Detach
-    } else {
-        Action::StopNow
-    };
-
-    // Refuse a graceful stop if records have arrived without fields that the source hides (masks)
-    // from the link's user. A topic in `Sealing` is already being detached, and does not count.
-    let running = topics
-        .iter()
-        .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
-    let masked: String = running.filter_map(loss::masked_line).collect();
-    if action == Action::Stop && !masked.is_empty() && !link.is_on(ACCEPT_MASKED) {
-        return Err(Failure::new(format!(
-            "nothing is stopped, because a switch would lose fields:\n{masked}give the link's user Read on \
-             /tags/TAG/TOPIC at the source and mirror these topics again, or set {ACCEPT_MASKED}=true with --alter"
-        )));
+    let action = stop_action(parsed);
+    let is_graceful = action == Action::Stop;
+    if is_graceful && !link.is_on(ACCEPT_MASKED) {
+        check_no_fields_are_lost(&topics)?;
     }
 
-    let requested = change_each(cluster, &topics, action).await;
+    let accepted = change_each(cluster, &topics, action).await;
     let states =
-        follow(cluster, &requested.into_iter().collect(), Duration::from_secs(seconds)).await?;
+        follow(cluster, &accepted.into_iter().collect(), Duration::from_secs(seconds)).await?;
     let (stopped, waiting): (Vec<_>, Vec<_>) = states.into_iter().partition(loss::is_writable);
     print(parsed, &loss::json(&stopped), &loss::text(&stopped));
     // The link may have copied ACLs from the source that deny writes to these topics.
     warn_of_denials(cluster, &stopped).await;
 
-    check_all_stopped(cluster, name, action, &waiting, seconds).await?;
+    check_all_stopped(cluster, link_name, action, &waiting, seconds).await?;
 
     // The topics that have stopped during this command, but not gracefully.
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
-    if action == Action::Stop && !unconfirmed.is_empty() {
+    if is_graceful && !unconfirmed.is_empty() {
         return Err(Failure::new(format!(
             "not stopped gracefully: {}. These topics accept writes, but the source may have records that they lack",
             command::list(unconfirmed)
         )));
     }
-    Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
+
+    // A topic whose stop the cluster has refused was not followed. Its error is printed already.
+    let are_all_stopped = stopped.len() == topics.len();
+    Ok(if are_all_stopped { 0 } else { FAILED })
 }
 
-/// Fails if topics of the link `name` are still `waiting` for their stop after so many `seconds`, and
-/// says what they wait for.
+/// The kind of stop that the options ask for.
+fn stop_action(parsed: &Parsed) -> Action {
+    if !parsed.has("now") {
+        // A graceful stop.
+        Action::Stop
+    } else if parsed.has("no-fence") {
+        // A failover that leaves the source writable.
+        Action::Detach
+    } else {
+        // A failover that also fences the source.
+        Action::StopNow
+    }
+}
+
+/// Fails if a mirror's records have arrived without fields that the source hides (masks) from the
+/// link's user. A mirror that has finished copying does not count.
+fn check_no_fields_are_lost(topics: &[Described]) -> Result<(), Failure> {
+    let still_copying = topics
+        .iter()
+        .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
+    let masked_lines: String = still_copying.filter_map(loss::masked_line).collect();
+    if masked_lines.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "nothing is stopped, because a switch would lose fields:\n{masked_lines}give the link's user Read on \
+         /tags/TAG/TOPIC at the source and mirror these topics again, or set {ACCEPT_MASKED}=true with --alter"
+    )))
+}
+
+/// Fails if topics of the link `link_name` are still `waiting` for their stop, because they have failed
+/// or because so many `seconds` have passed. The error says what they wait for.
 async fn check_all_stopped(
     cluster: &mut Cluster,
-    name: &str,
+    link_name: &str,
     action: Action,
     waiting: &[Described],
     seconds: u64,
@@ -100,7 +117,8 @@ async fn check_all_stopped(
             _ => "",
         };
         // Show the sync status too: a graceful stop also waits for the link's final sync run.
-        let why = loss::waits(waiting) + &report::sync_text(&super::link_sync(cluster, name).await);
+        let why =
+            loss::waits(waiting) + &report::sync_text(&super::link_sync(cluster, link_name).await);
         return Err(Failure::new(format!(
             "not all topics are writable after {seconds} s:\n{why}the stop continues: run this command again to wait \
              for it{ways}"
@@ -155,25 +173,25 @@ async fn follow(
         // One broker knows the phases of all mirrors. Describing the partitions takes a request to each
         // broker, so do that only when the wait may be over, or a report is due.
         let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
-        let mut asked = stored.iter().filter(|described| topics.contains(&described.topic));
-        let may_end = asked
+        let mut followed = stored.iter().filter(|described| topics.contains(&described.topic));
+        let may_end = followed
             .all(|described| described.mirror.phase == Phase::Stopped || has_failed(described));
         let is_late = began.elapsed() >= timeout;
         let is_report_due = last_report.elapsed() >= TELL_EVERY;
 
         if may_end || is_late || is_report_due {
             match mirrors::describe(cluster, None).await {
-                Ok(mut seen) => {
-                    seen.retain(|described| topics.contains(&described.topic));
-                    let are_all_done = seen
+                Ok(mut states) => {
+                    states.retain(|described| topics.contains(&described.topic));
+                    let are_all_done = states
                         .iter()
                         .all(|described| loss::is_writable(described) || has_failed(described));
                     if is_late || are_all_done {
-                        return Ok(seen);
+                        return Ok(states);
                     }
-                    if is_report_due && !loss::waits(&seen).is_empty() {
+                    if is_report_due && !loss::waits(&states).is_empty() {
                         last_report = Instant::now();
-                        complain(&format!("waiting for:\n{}", loss::waits(&seen)));
+                        complain(&format!("waiting for:\n{}", loss::waits(&states)));
                     }
                 }
                 Err(error) if is_late => return Err(error.into()),

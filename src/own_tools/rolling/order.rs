@@ -37,11 +37,11 @@ pub(super) fn members(
 
     // Kafka 3.9 does not list fenced brokers, so such a broker shows only in the replica lists.
     let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
-    let mut unnamed: BTreeSet<_> = replicas.copied().collect();
+    let mut unlisted: BTreeSet<_> = replicas.copied().collect();
     for member in &members {
-        unnamed.remove(&member.id);
+        unlisted.remove(&member.id);
     }
-    for id in unnamed {
+    for id in unlisted {
         members.push(Member { id, host: String::new(), controller: None, votes: false });
     }
     members

@@ -68,18 +68,18 @@ impl Harm {
     }
 }
 
-/// Lists the nodes in `left` in the order of their restarts, each with what its stop would break.
+/// Lists the `remaining` nodes in the order of their restarts, each with what its stop would break.
 /// `active` is the active controller. Returns the list as text, and as one JSON object for each node.
 pub(crate) fn plan(
-    mut left: Vec<Member>,
+    mut remaining: Vec<Member>,
     active: Option<NodeId>,
     harm: &Harm,
 ) -> (String, Vec<Value>) {
     let Harm(harm_by_node) = harm;
     let mut text = String::new();
     let mut nodes = Vec::new();
-    while let Some(index) = order::next(&left, active) {
-        let Member { id, host, votes, .. } = left.remove(index);
+    while let Some(index) = order::next(&remaining, active) {
+        let Member { id, host, votes, .. } = remaining.remove(index);
         let lines =
             Vec::from_iter(harm_by_node.get(&id).into_iter().flatten().map(ToString::to_string));
         nodes.push(json!({"id": id, "host": host, "controller": votes, "harm": lines}));

@@ -128,20 +128,20 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Waits until node `id` is back from its restart, and the cluster is healthy. Fails at the deadline
-    /// `end`, or if another broker goes down meanwhile.
-    pub(crate) async fn await_back(&mut self, id: NodeId, end: Instant) -> Result<(), String> {
+    /// Waits until node `id` is back from its restart, and the cluster is healthy. Fails at the
+    /// `deadline`, or if another broker goes down meanwhile.
+    pub(crate) async fn await_back(&mut self, id: NodeId, deadline: Instant) -> Result<(), String> {
         let began = Instant::now();
         let mut checks_with_other_down = 0;
         loop {
-            let since = began.elapsed();
-            // A healthy verdict is not enough, because a controller that is down counts as a
-            // follower for some seconds. `is_back` also requires a fetch since this wait began.
+            let waited = began.elapsed();
+            // A healthy verdict is not enough: for some seconds after a controller has gone down, the
+            // quorum still counts it as following. `is_back` also requires a fetch during this wait.
             let (other_down, why) = match health::examine(self.cluster).await {
-                Ok(seen) if seen.level() == Level::Healthy && is_back(&seen, id, since) => {
+                Ok(state) if state.level() == Level::Healthy && is_back(&state, id, waited) => {
                     return Ok(());
                 }
-                Ok(seen) => (other_fenced_broker(&seen, id), seen.text()),
+                Ok(state) => (other_fenced_broker(&state, id), state.text()),
                 Err(error) => (None, error.to_string()),
             };
 
@@ -155,7 +155,7 @@ impl Watcher<'_> {
                     "broker {other} is gone too, while node {id} restarts:\n{why}"
                 ));
             }
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 return Err(format!("node {id} is not back in time, or not in sync:\n{why}"));
             }
             tokio::time::sleep(PAUSE).await;

@@ -45,6 +45,7 @@ fn reference(text: &str) -> Result<Value, Failure> {
 impl Run<'_> {
     /// Reads the schema in `file`, and returns it with its type and references as the body of a request
     /// to the registry. The type comes from `--type`, the file's extension, or the versions of `subject`.
+    /// For a new subject, a file that mentions `$schema` is taken for JSON Schema.
     pub(super) async fn draft(&self, subject: &str, file: &str) -> Result<Value, Failure> {
         let references = self
             .parsed
@@ -115,6 +116,7 @@ impl Run<'_> {
             // form. If it finds none or fails, report the refusal itself.
             Err(refusal) if refusal.status == 409 => {
                 return match self.check_draft(subject, &draft).await {
+                    // The exit code of a check is not 0 if the schema is incompatible.
                     Ok(outcome) if outcome.code != 0 => Ok(outcome),
                     _ => Err(refusal.into()),
                 };
@@ -173,8 +175,8 @@ impl Run<'_> {
         ))
     }
 
-    /// Runs `level` or `mode`: applies `--set` or `--unset`, if given, and reports the value that then
-    /// applies to `subject`, or to the whole registry if that is `None`.
+    /// Runs `level`, for the compatibility level, or `mode`. Applies `--set` or `--unset`, if given, and
+    /// reports the value that then applies to `subject`, or to the whole registry if that is `None`.
     pub(super) async fn setting(
         &self,
         setting: &Setting,

@@ -121,30 +121,29 @@ impl Run<'_> {
         old: Option<&str>,
         new: Option<&str>,
     ) -> Result<Outcome, Failure> {
-        let old = old.map(version).transpose()?;
-        let new = new.map(version).transpose()?;
+        let old_number = old.map(version).transpose()?;
+        let new_number = new.map(version).transpose()?;
         let name = |described: &Value| format!("{subject}, version {}", described["version"]);
 
-        // The old side is a version number, and the new side a schema with its name for the heading.
-        let (old, new, new_name) = match (self.parsed.value("file"), old) {
-            (Some(_), _) if new.is_some() => {
+        let (old_number, new, new_name) = match self.parsed.value("file") {
+            Some(_) if new_number.is_some() => {
                 return Err(Failure::misread("--file replaces NEW: give only one of them"));
             }
-            (Some(file), _) => {
-                (old.unwrap_or(LATEST), self.draft(subject, file).await?, file.to_owned())
+            Some(file) => {
+                (old_number.unwrap_or(LATEST), self.draft(subject, file).await?, file.to_owned())
             }
-            (None, _) => {
-                let new = self.catalog.version(subject, new.unwrap_or(LATEST)).await?;
-                let old = match old {
-                    Some(old) => old,
+            None => {
+                let new = self.catalog.version(subject, new_number.unwrap_or(LATEST)).await?;
+                let old_number = match old_number {
+                    Some(number) => number,
                     None => self.second_latest(subject).await?,
                 };
                 let new_name = name(&new);
-                (old, new, new_name)
+                (old_number, new, new_name)
             }
         };
 
-        let old = self.catalog.version(subject, old).await?;
+        let old = self.catalog.version(subject, old_number).await?;
         let lines = diff::between(&old, &new);
         let marked: Vec<_> =
             lines.iter().map(|(change, line)| format!("{}{line}", change.mark())).collect();

@@ -161,7 +161,7 @@ impl Run<'_> {
             return Err(Failure::misread("an argument is empty"));
         }
 
-        // The optional arguments after the sub-command.
+        // The optional arguments after the sub-command. Those after a subject are versions.
         let [first, second, third] = [1, 2, 3].map(|index| words.get(index).copied());
         match words[..] {
             ["list"] | ["list", _] => self.list(first).await,

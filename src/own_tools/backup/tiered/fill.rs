@@ -147,11 +147,9 @@ impl<'a> Target<'a> {
         let log = self.open(&new_dir, plan.start, now)?;
         let mut writer = Writer { log, next: plan.start, batches: 0, now };
         let mut is_whole = !has_damage;
-        // `plan.ends` has the end of the usable offsets of each remote segment. Note the highest
-        // now, because the loop sets the end of a damaged segment to 0.
+        // Note the end now: the loop may exclude the last segment, whose offsets are then missing.
         let end = plan.ends.iter().copied().max().unwrap_or(0);
 
-        // `part.copy` is the index of the part's remote segment, both in `keys` and in the plan.
         while let Some(part) = plan.part_at(writer.next) {
             // No remote segment has the next offsets.
             if part.offsets.start > writer.next {
@@ -161,19 +159,19 @@ impl<'a> Target<'a> {
                 is_whole = false;
             }
 
-            let key = &keys[part.copy];
+            let key = &keys[part.segment_index];
             if let Some(following) = plan.part_at(part.offsets.end) {
-                archive.prefetch(&keys[following.copy]);
+                archive.prefetch(&keys[following.segment_index]);
             }
-            let segment_end = plan.copies[part.copy].offsets.end;
-            if let Err(damage) = writer.copy(archive, key, &part, segment_end).await? {
+            let segment_end = plan.copies[part.segment_index].offsets.end;
+            if let Err(damage) = writer.append_part(archive, key, &part, segment_end).await? {
                 tell(format!(
                     "the remote segment {} is left out from offset {} on: {damage}",
                     name(key),
                     writer.next
                 ));
-                // Stop using this damaged remote segment: another one may have its remaining offsets.
-                plan.ends[part.copy] = 0;
+                // Another remote segment may have the remaining offsets of this one.
+                plan.exclude(part.segment_index);
             }
         }
 
@@ -198,6 +196,14 @@ impl<'a> Target<'a> {
     }
 }
 
+/// The rest of a remote segment that is being read.
+struct Unread {
+    /// The byte position of the next batch.
+    position: u64,
+    /// The offsets that the remaining batches may have.
+    offsets: Range<Offset>,
+}
+
 /// Appends batches to the new log.
 struct Writer {
     log: Log,
@@ -209,25 +215,24 @@ struct Writer {
 }
 
 impl Writer {
-    /// Appends the offsets of `part` from the remote segment `key` as a new local segment. `end` is
-    /// the offset after the last one of that remote segment.
+    /// Appends the offsets of `part` from the remote segment `key` as a new local segment.
+    /// `segment_end` is the offset after the last one of that remote segment.
     ///
     /// Stops at the first damage in the remote segment, which is the inner error, and keeps what
     /// was appended before it. The outer error ends the command.
-    async fn copy(
+    async fn append_part(
         &mut self,
         archive: &Archive,
         key: &SegmentKey,
         part: &Part,
-        end: Offset,
+        segment_end: Offset,
     ) -> Result<Result<(), Error>, Failure> {
         self.next = part.offsets.start;
-        // The byte position in the remote segment, and the least offset that its next batch may have.
-        let mut position = 0;
-        let mut min_offset = key.start_offset;
+        // The remote segment is read from its start, even if the part begins later.
+        let mut unread = Unread { position: 0, offsets: key.start_offset..segment_end };
         let mut is_first_append = true;
         while self.next < part.offsets.end {
-            let bytes = match batches(archive, key, position, min_offset..end).await {
+            let bytes = match batches(archive, key, unread.position, unread.offsets.clone()).await {
                 Ok(Some(bytes)) => bytes,
                 // The segment ends early: compaction before the topic was tiered may have removed its last records.
                 Ok(None) => {
@@ -238,47 +243,63 @@ impl Writer {
                 Err(error) => return Err(error.into()),
             };
 
-            position += bytes.len() as u64;
             let mut to_append = Vec::new();
-            let mut is_in_order = true;
-            for batch in split(&bytes).flatten() {
-                let first = batch.header().base_offset;
-                let last = batch.header().last_offset();
-                // Stop at a batch that straddles the next offset: a batch cannot be restored in part.
-                let is_straddling = first < self.next && self.next <= last;
-                is_in_order = !is_straddling;
-                if !is_in_order {
-                    break;
-                }
-                min_offset = last + 1;
-
-                // The segment is read from its start, so skip the batches outside the part.
-                if first >= self.next && last < part.offsets.end {
-                    let start = to_append.len();
-                    to_append.extend_from_slice(batch.bytes());
-                    // Set the batch's leader epoch to 0. The checksum does not cover that field.
-                    to_append[start..][EPOCH].fill(0);
-                    self.batches += 1;
-                }
-                // Move past this batch, but never backwards, and never beyond the end of the part.
-                self.next = self.next.max(min_offset.min(part.offsets.end));
-            }
-
+            let selection = self.select_batches(&bytes, part, &mut unread, &mut to_append);
             if !to_append.is_empty() {
                 // Roll a new segment, unless the log is empty: its first segment always begins at the log start.
                 if is_first_append && self.log.size() > 0 {
                     self.log.roll(Some(part.offsets.start), self.now).map_err(failed)?;
                 }
                 is_first_append = false;
-                self.log.append_as_follower(&to_append.into(), NONE, self.now).map_err(failed)?;
+                let no_epoch_limit = NONE;
+                self.log
+                    .append_as_follower(&to_append.into(), no_epoch_limit, self.now)
+                    .map_err(failed)?;
             }
-            if !is_in_order {
-                return Ok(Err(Error::Damaged(
-                    "the offsets of its batches are out of order".to_owned(),
-                )));
+            if let Err(damage) = selection {
+                return Ok(Err(damage));
             }
         }
         Ok(Ok(()))
+    }
+
+    /// Copies the batches of `bytes` that belong to `part` into `selected`, and advances `unread` and
+    /// the next offset to restore. `bytes` has just been read at `unread`, and checked.
+    ///
+    /// Fails at a batch that straddles the next offset, since a batch cannot be restored in part.
+    fn select_batches(
+        &mut self,
+        bytes: &[u8],
+        part: &Part,
+        unread: &mut Unread,
+        selected: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        unread.position += bytes.len() as u64;
+        for batch in split(bytes).flatten() {
+            let first = batch.header().base_offset;
+            let last = batch.header().last_offset();
+            let is_straddling = first < self.next && self.next <= last;
+            if is_straddling {
+                return Err(Error::Damaged(
+                    "the offsets of its batches are out of order".to_owned(),
+                ));
+            }
+            let batch_end = last + 1;
+            unread.offsets.start = batch_end;
+
+            let is_in_part = first >= self.next && last < part.offsets.end;
+            if is_in_part {
+                let start = selected.len();
+                selected.extend_from_slice(batch.bytes());
+                // Set the batch's leader epoch to 0. The checksum does not cover that field.
+                selected[start..][EPOCH].fill(0);
+                self.batches += 1;
+            }
+            if batch_end > self.next {
+                self.next = batch_end.min(part.offsets.end);
+            }
+        }
+        Ok(())
     }
 
     /// Aborts the open transactions by appending an abort marker for each. Their real markers may be
@@ -328,8 +349,8 @@ impl Writer {
     /// reads it back to check that no batch is missing. Then clears its producer state, because the
     /// new cluster assigns the same producer ids to other producers.
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
-        // No producer will ever end a transaction that is still open, so abort it. In a gap, the
-        // markers must fit below the next record. Here no record follows, so there is no limit.
+        // No producer will ever end a transaction that is still open, so abort it. No record
+        // follows, so the markers may take any offsets.
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
         let snapshot_path = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));

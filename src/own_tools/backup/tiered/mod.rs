@@ -84,6 +84,7 @@ pub(super) fn is_meant(args: &[String]) -> bool {
 /// * With none of the three, the partitions are filled on the disk of the stopped node.
 pub(super) fn run(args: &[String]) -> i32 {
     command::execute(&PROGRAM, args, async |parsed| {
+        // With `--newest-bytes`, each partition gets only its newest segments that fit into that size.
         let newest_bytes = command::number(parsed, "newest-bytes")?.map(i64::unsigned_abs);
         let settings = settings_in(parsed.value("from-tiered").unwrap_or_default())?;
         let archive = open(&settings)?;
@@ -237,8 +238,8 @@ async fn list(
     topics: &Topics,
     newest_bytes: Option<u64>,
 ) -> Result<(), Failure> {
-    for (name, candidates) in topics {
-        for (id, partitions) in candidates {
+    for (name, topics_of_that_name) in topics {
+        for (id, partitions) in topics_of_that_name {
             tell(format!("{name}, with the id {id}:"));
             for partition in partitions {
                 let topic_partition = TopicPartition::new(name.clone(), *partition);
@@ -266,7 +267,8 @@ async fn list(
     Ok(())
 }
 
-/// Returns the `masked.tags` for the restored topics. `named` is `--masked-tags`.
+/// Returns the `masked.tags` for the restored topics, or `None` if they get none. `named` is
+/// `--masked-tags`.
 ///
 /// That setting makes brokers hide the fields to which a topic's schemas give these tags. The bucket
 /// does not record it, so the operator must name the tags, or `none`, if the schemas have any.
@@ -321,7 +323,7 @@ async fn create_topics(
 
     let mut topics = Vec::new();
     for (name, (_, partitions)) in chosen {
-        // Partitions without remote segments are unknown, so go by the highest partition number.
+        // The bucket shows only partitions with remote segments, so go by the highest number in it.
         let partition_count = partitions.last().map_or(1, |last| *last as usize + 1);
         topics.push(Topic {
             name: name.clone(),
@@ -332,9 +334,11 @@ async fn create_topics(
             ..Topic::default()
         });
     }
-    create(cluster, &topics.iter().collect::<Vec<_>>(), None).await?;
+    let replication_factor_override = None;
+    create(cluster, &topics.iter().collect::<Vec<_>>(), replication_factor_override).await?;
 
-    // Listing the end offset proves that the leader has opened the partition.
+    // Wait until each leader has opened its partition, and so has created the directory. A leader
+    // that lists the end offset has done that.
     let mut brokers = BTreeSet::new();
     for topic in &topics {
         for partition in (0..).take(topic.partitions.len()) {
@@ -366,36 +370,32 @@ async fn create_topics(
     Ok(())
 }
 
-/// Fills the empty partitions of a stopped node, encrypting with the master key `key` if there is one.
-/// Returns `false` if offsets are missing, or if a partition is left out.
+/// Fills the empty partitions of a stopped node. Returns `false` if offsets are missing, or if a
+/// partition is left out.
+///
+/// The records are encrypted with the master key `key_name`, if there is one. With `newest_bytes`,
+/// each partition gets only its newest remote segments that fit into that size.
 async fn fill_node(
     archive: &Archive,
     chosen: &Chosen,
     settings: &BTreeMap<String, String>,
-    key: Option<&str>,
+    key_name: Option<&str>,
     newest_bytes: Option<u64>,
 ) -> Result<bool, Failure> {
-    let master = match key {
+    let master_key = match key_name {
         Some(name) => Some((Arc::<str>::from(name), master_keys(settings)?)),
         None => None,
     };
-
-    let dirs = settings
-        .get("log.dirs")
-        .or_else(|| settings.get("log.dir"))
-        .ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
-    let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
-    if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
-        return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));
-    }
+    let filler = Filler { archive, master_key, newest_bytes };
+    let dirs = log_dirs(settings)?;
 
     // The log manager locks the directories, so that no node starts meanwhile.
-    let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default())
+    let log_manager = LogManager::open(Arc::new(Disk), &dirs, Limits::default())
         .map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
 
-    let mut partition_dirs = node.discover().map_err(failed)?;
+    let mut partition_dirs = log_manager.discover().map_err(failed)?;
     partition_dirs.sort_by(|a, b| a.path.cmp(&b.path));
-    let mut is_whole = true;
+    let mut is_complete = true;
     let mut has_chosen_partition = false;
     for dir in partition_dirs {
         let Directory::Partition(partition) = dir.kind else { continue };
@@ -405,27 +405,7 @@ async fn fill_node(
         }
 
         has_chosen_partition = true;
-        let tell = |line: String| tell(format!("{partition}: {line}"));
-        // Only an empty partition of a new topic is filled. The inner error says why this
-        // partition must be left alone, for example because it has records.
-        match Target::check(&dir.path, &partition, *id)? {
-            Ok(mut target) => {
-                target.master.clone_from(&master);
-                let survey = Survey::read(archive, &partition, *id, newest_bytes).await?;
-                is_whole &= target.fill(archive, survey, &tell).await?;
-            }
-            Err(why) => {
-                // An earlier run may have filled it, which counts as success.
-                let survey = Survey::read(archive, &partition, *id, newest_bytes).await?;
-                let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
-                let has = if is_filled { "has" } else { "lacks" };
-                tell(format!("left as it is: {why}. It {has} the records of its remote segments"));
-                if survey.lacks_offsets() {
-                    tell(proof::INCOMPLETE.to_owned());
-                }
-                is_whole &= is_filled && !survey.lacks_offsets();
-            }
-        }
+        is_complete &= filler.fill_partition(&dir.path, &partition, *id).await?;
     }
 
     // Finding no partition is fine only if they are all on other brokers.
@@ -435,11 +415,68 @@ async fn fill_node(
         let metadata_dir = configured.or(dirs.into_iter().next()).unwrap_or_default();
         check_topics_are_elsewhere(metadata_dir, chosen, settings)?;
     }
-    Ok(is_whole)
+    Ok(is_complete)
+}
+
+/// Returns the node's log directories. Fails unless they all exist.
+fn log_dirs(settings: &BTreeMap<String, String>) -> Result<Vec<PathBuf>, Failure> {
+    let dirs = settings
+        .get("log.dirs")
+        .or_else(|| settings.get("log.dir"))
+        .ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
+    let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
+    if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
+        return Err(Failure::new(format!("{} of log.dirs is not a directory", missing.display())));
+    }
+    Ok(dirs)
+}
+
+/// What [`fill_node`] needs for each partition.
+struct Filler<'a> {
+    archive: &'a Archive,
+    /// The name of the master key for the restored records, and the set of keys that holds it.
+    master_key: Option<(Arc<str>, MasterKeys)>,
+    /// The most bytes to restore for each partition, from its newest remote segments.
+    newest_bytes: Option<u64>,
+}
+
+impl Filler<'_> {
+    /// Fills the partition in `dir` from the remote segments of the topic `source_id`. Only an empty
+    /// partition of a new topic is filled, and any other is left as it is. Returns whether the
+    /// partition then has all offsets of its remote segments.
+    async fn fill_partition(
+        &self,
+        dir: &Path,
+        partition: &TopicPartition,
+        source_id: TopicId,
+    ) -> Result<bool, Failure> {
+        let report = |line: String| tell(format!("{partition}: {line}"));
+        let target_or_refusal = Target::check(dir, partition, source_id)?;
+        let survey = Survey::read(self.archive, partition, source_id, self.newest_bytes).await?;
+        match target_or_refusal {
+            Ok(mut target) => {
+                target.master.clone_from(&self.master_key);
+                target.fill(self.archive, survey, &report).await
+            }
+            Err(why) => {
+                // An earlier run may have filled it, which counts as success.
+                let is_filled = proof::is_filled(self.archive, &survey, dir).await?;
+                let has = if is_filled { "has" } else { "lacks" };
+                report(format!(
+                    "left as it is: {why}. It {has} the records of its remote segments"
+                ));
+                if survey.lacks_offsets() {
+                    report(proof::INCOMPLETE.to_owned());
+                }
+                Ok(is_filled && !survey.lacks_offsets())
+            }
+        }
+    }
 }
 
 /// Checks a node on which no partition was found to restore. Fails unless its metadata log in `dir`
-/// knows the topics, and assigns them to other brokers.
+/// knows the topics, and assigns them to other brokers. Otherwise prints that there is nothing to do.
+/// If the settings have no node id, the assignment is not checked.
 fn check_topics_are_elsewhere(
     dir: PathBuf,
     chosen: &Chosen,
@@ -471,7 +508,7 @@ fn check_topics_are_elsewhere(
 }
 
 /// Prints for each partition whether the running cluster serves the records of its remote segments.
-/// Returns `true` if all do.
+/// Returns `true` if all do. `newest_bytes` is the size limit with which they were restored.
 async fn verify(
     parsed: &Parsed,
     archive: &Archive,

@@ -24,8 +24,8 @@ pub(super) struct Facts {
 /// The offsets to take from one remote segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Part {
-    /// The index of the remote segment.
-    pub(super) copy: usize,
+    /// The place of the remote segment among those that the plan was made from.
+    pub(super) segment_index: usize,
     pub(super) offsets: Range<Offset>,
 }
 
@@ -91,7 +91,7 @@ impl Plan {
         // least one part.
         let mut bytes = 0;
         for (newer, part) in plan.parts().iter().rev().enumerate() {
-            bytes += plan.copies[part.copy].bytes;
+            bytes += plan.copies[part.segment_index].bytes;
             if newer > 0 && newest_bytes.is_some_and(|most| bytes > most) {
                 break;
             }
@@ -103,12 +103,19 @@ impl Plan {
     /// Returns the part to restore from `offset` on, or after the gap that begins there. Among
     /// remote segments that start equally early, it picks the one that reaches furthest.
     pub(super) fn part_at(&self, offset: Offset) -> Option<Part> {
-        let parts = self.copies.iter().zip(&self.ends).enumerate().map(|(copy, (facts, end))| {
-            Part { copy, offsets: facts.offsets.start.max(offset)..*end }
+        let segments = self.copies.iter().zip(&self.ends).enumerate();
+        let parts = segments.map(|(segment_index, (facts, end))| Part {
+            segment_index,
+            offsets: facts.offsets.start.max(offset)..*end,
         });
         parts
             .filter(|part| !part.offsets.is_empty())
             .min_by_key(|part| (part.offsets.start, Reverse(part.offsets.end)))
+    }
+
+    /// Stops taking offsets from a remote segment that has turned out to be damaged.
+    pub(super) fn exclude(&mut self, segment_index: usize) {
+        self.ends[segment_index] = 0;
     }
 
     /// All offset ranges to restore, assuming that no remote segment turns out to be damaged.
@@ -119,7 +126,7 @@ impl Plan {
 
     /// The total size of the remote segments that the plan restores.
     pub(super) fn bytes(&self) -> u64 {
-        self.parts().iter().map(|part| self.copies[part.copy].bytes).sum()
+        self.parts().iter().map(|part| self.copies[part.segment_index].bytes).sum()
     }
 }
 
@@ -136,7 +143,7 @@ mod tests {
             bytes: 10,
         };
         let plan = Plan::new(copies.iter().map(facts).collect(), newest_bytes);
-        plan.parts().into_iter().map(|part| (part.copy, part.offsets)).collect()
+        plan.parts().into_iter().map(|part| (part.segment_index, part.offsets)).collect()
     }
 
     #[test]

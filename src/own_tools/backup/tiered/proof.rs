@@ -54,7 +54,7 @@ pub(super) fn scan(
 /// batch it has all others.
 async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader>, Failure> {
     for part in survey.plan.parts().iter().rev() {
-        let key = &survey.keys[part.copy];
+        let key = &survey.keys[part.segment_index];
         let mut position = 0;
         loop {
             let bytes = match batches(archive, key, position, key.start_offset..Offset::MAX).await {
@@ -127,7 +127,7 @@ pub(super) async fn problem_in_cluster(
         // For an empty partition the outcome of the fetch does not matter.
         _ if end == 0 => return Ok(Some("it is empty: fill it on its broker".to_owned())),
         Err(error) if is_out_of_range(&error) => None,
-        fetched => fetched?.first,
+        fetched => fetched?.first_header,
     };
     if first.is_none_or(|first| !is_same(&first, &expected)) {
         return Ok(Some("its records differ from those of its remote segments".to_owned()));

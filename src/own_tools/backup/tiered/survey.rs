@@ -63,12 +63,12 @@ impl Survey {
         newest_bytes: Option<u64>,
     ) -> Result<Self, Error> {
         let listed = archive.list(&partition.topic, id, partition.partition).await?;
-        let modified = listed.iter().map(|copy| copy.modified).max().unwrap_or(0);
+        let modified = listed.iter().map(|segment| segment.modified).max().unwrap_or(0);
         let (complete, unfinished): (Vec<_>, Vec<_>) =
-            listed.into_iter().partition(|copy| copy.is_complete);
+            listed.into_iter().partition(|segment| segment.is_complete);
         let mut notes: Vec<_> = unfinished
             .iter()
-            .map(|copy| note(&copy.key, "is left out: it is not complete"))
+            .map(|segment| note(&segment.key, "is left out: it is not complete"))
             .collect();
 
         // Read the segments' metadata, several at a time. `keys` and `copies` get the same order.
@@ -77,18 +77,18 @@ impl Survey {
         let mut has_damage = false;
         for batch in complete.chunks(AT_A_TIME) {
             let mut tasks = Vec::new();
-            for copy in batch {
-                tasks.push(tokio::spawn(read_facts(archive.clone(), copy.key.clone())));
+            for segment in batch {
+                tasks.push(tokio::spawn(read_facts(archive.clone(), segment.key.clone())));
             }
 
-            for (copy, task) in batch.iter().zip(tasks) {
+            for (segment, task) in batch.iter().zip(tasks) {
                 match task.await.map_err(|error| Error::Unavailable(error.to_string()))? {
                     Ok(facts) => {
-                        keys.push(copy.key.clone());
+                        keys.push(segment.key.clone());
                         copies.push(facts);
                     }
                     Err(error) if is_damage(&error) => {
-                        notes.push(note(&copy.key, &format!("is left out: {error}")));
+                        notes.push(note(&segment.key, &format!("is left out: {error}")));
                         has_damage = true;
                     }
                     Err(error) => return Err(error),
@@ -111,7 +111,7 @@ fn note(key: &SegmentKey, text: &str) -> String {
 fn notes_on_partial_segments(keys: &[SegmentKey], plan: &Plan) -> Vec<String> {
     let mut taken_from = vec![None; keys.len()];
     for part in plan.parts() {
-        taken_from[part.copy] = Some(part.offsets.start);
+        taken_from[part.segment_index] = Some(part.offsets.start);
     }
 
     let mut notes = Vec::new();

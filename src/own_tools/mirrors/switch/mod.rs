@@ -28,8 +28,8 @@ const TIMEOUT_SECONDS: u64 = 30;
 /// The longest wait for the first fetch of the reversed mirrors.
 const REVERSAL_MAX: Duration = Duration::from_secs(30);
 
-const DRY: &str = "Nothing has changed. Add --execute to do it.\n";
-const NO_FENCE: &str = "the source runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no \
+const DRY_RUN_NOTICE: &str = "Nothing has changed. Add --execute to do it.\n";
+const SOURCE_CANNOT_FENCE: &str = "the source runs Apache Kafka, or Vltava up to 0.3.0, so it cannot be fenced and sends no \
     client on. Instead stop its producers and consumers, run --stop, and start them with this cluster's address \
     (docs/join/mirrors.md)";
 
@@ -43,86 +43,106 @@ fn print_outcome(parsed: &Parsed, state: &str, text: &str) -> Result<i32, Failur
     Ok(0)
 }
 
-/// Runs `--switch` for the link `name`. Depending on how far the two clusters are, it begins a new
-/// switch, resumes one, or cancels it. `cluster` is the destination.
+/// Runs `--switch` for the link `link_name`. Depending on how far the two clusters are, it begins a
+/// new switch, resumes one, or cancels it.
 pub(super) async fn switch(
     parsed: &Parsed,
-    cluster: &mut Cluster,
-    name: &str,
+    destination: &mut Cluster,
+    link_name: &str,
 ) -> Result<i32, Failure> {
-    let link = super::link(cluster, name).await?;
-    let mut source = super::source(parsed, &link)?;
-    let source_side = questions::side(&mut source).await.map_err(|error| match error {
-        ClientError::Unsupported(_) => Failure::new(NO_FENCE),
+    let link = super::link(destination, link_name).await?;
+    let mut source = super::source_for_moving_clients(parsed, &link)?;
+    let sides = read_sides(&mut source, destination).await?;
+    let selected = chosen(parsed, mirrors::stored(destination, None).await?)?;
+    check_source_identity(&sides, &selected, link_name)?;
+    let topics = topics_to_move(selected);
+
+    let status = sides.status();
+    if parsed.has("cancel") && status != SwitchStatus::Opposed {
+        return cancel(parsed, &mut source, destination, &sides).await;
+    }
+
+    match status {
+        SwitchStatus::Opposed => {
+            Err(Failure::new("a switch in the other direction is under way: finish it first"))
+        }
+        // The destination has cancelled, but the source has not confirmed that.
+        SwitchStatus::Cancelled(_) => {
+            Err(Failure::new("the last switch is only half taken back: add --cancel"))
+        }
+        SwitchStatus::Idle(next_serial) => {
+            let has_switched =
+                sides.at_destination().is_some_and(|switch| switch.stage == Stage::Serving);
+            if has_switched && topics.is_empty() {
+                let text = "The switch is finished: this cluster takes the writes.\n";
+                return print_outcome(parsed, "switched", text);
+            }
+            begin(parsed, &mut source, destination, &sides, &link, next_serial, topics).await
+        }
+        SwitchStatus::Undecided(current)
+            if current.link == link_name && has_same_topics(&current, &topics) =>
+        {
+            resume(parsed, &mut source, destination, &sides, current, topics).await
+        }
+        // After the decision the topics are not compared, since their mirrors may have stopped.
+        SwitchStatus::Decided(current) if current.link == link_name => {
+            resume(parsed, &mut source, destination, &sides, current, topics).await
+        }
+        SwitchStatus::Undecided(_) | SwitchStatus::Decided(_) => Err(Failure::new(
+            "a switch of other topics is under way: repeat its command, or add --cancel",
+        )),
+    }
+}
+
+/// Asks both clusters for their ids, their topics, and their records of switches.
+async fn read_sides(source: &mut Cluster, destination: &mut Cluster) -> Result<Sides, Failure> {
+    let source_side = questions::side(source).await.map_err(|error| match error {
+        ClientError::Unsupported(_) => Failure::new(SOURCE_CANNOT_FENCE),
         error => crate::link::at_source(error),
     })?;
-    let sides = Sides { source: source_side, destination: questions::side(cluster).await? };
+    Ok(Sides { source: source_side, destination: questions::side(destination).await? })
+}
 
-    let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
+/// Fails unless the cluster at the source's address is the one from which `mirrors` were copied.
+fn check_source_identity(
+    sides: &Sides,
+    mirrors: &[Described],
+    link_name: &str,
+) -> Result<(), Failure> {
     let id = &sides.source.id;
     if *id == sides.destination.id {
         return Err(Failure::new(format!(
-            "the cluster {id} has this cluster's id, and so cannot be the source of '{name}': \
+            "the cluster {id} has this cluster's id, and so cannot be the source of '{link_name}': \
              check the source's address"
         )));
     }
-    if topics.iter().any(|described| described.mirror.source_cluster != *id) {
+    if mirrors.iter().any(|described| described.mirror.source_cluster != *id) {
         return Err(Failure::new(format!(
-            "the cluster {id} is not the source of '{name}': its topics were mirrored from \
+            "the cluster {id} is not the source of '{link_name}': its topics were mirrored from \
              another cluster. Check the source's address"
         )));
     }
+    Ok(())
+}
 
-    // The names of the topics that would move.
-    topics.retain(|described| described.mirror.phase != Phase::Stopped);
-    let mut topics = Vec::from_iter(topics.into_iter().map(|described| described.topic));
+/// The sorted names of the `mirrors` that have not stopped.
+fn topics_to_move(mut mirrors: Vec<Described>) -> Vec<String> {
+    mirrors.retain(|described| described.mirror.phase != Phase::Stopped);
+    let mut topics = Vec::from_iter(mirrors.into_iter().map(|described| described.topic));
     topics.sort_unstable();
+    topics
+}
 
-    // Only a switch that has begun and is unfinished gets past this `match`, and is resumed.
-    let (current, is_decided) = match sides.status() {
-        SwitchStatus::Opposed => {
-            return Err(Failure::new(
-                "a switch in the other direction is under way: finish it first",
-            ));
-        }
-        _ if parsed.has("cancel") => return cancel(parsed, &mut source, cluster, &sides).await,
-        SwitchStatus::Cancelled(_) => {
-            return Err(Failure::new("the last switch is only half taken back: add --cancel"));
-        }
-        // No mirror is left to switch, because an earlier run has finished.
-        SwitchStatus::Idle(_)
-            if topics.is_empty()
-                && sides.at_destination().is_some_and(|switch| switch.stage == Stage::Serving) =>
-        {
-            return print_outcome(
-                parsed,
-                "switched",
-                "The switch is finished: this cluster takes the writes.\n",
-            );
-        }
-        SwitchStatus::Idle(serial) => {
-            return begin(parsed, &mut source, cluster, &sides, &link, serial, topics).await;
-        }
-        SwitchStatus::Undecided(current) => (current, false),
-        SwitchStatus::Decided(current) => (current, true),
-    };
-
-    // The command must name the same link and topics as the switch. After the decision the topics are
-    // not compared, since their mirrors may have stopped.
-    if current.link != name || (!is_decided && current.terms.topics != switch::checksum_of(&topics))
-    {
-        return Err(Failure::new(
-            "a switch of other topics is under way: repeat its command, or add --cancel",
-        ));
-    }
-    resume(parsed, &mut source, cluster, &sides, current, topics).await
+/// Whether the switch `current` moves exactly the sorted `topics`. It stores only their checksum.
+fn has_same_topics(current: &Switch, topics: &[String]) -> bool {
+    current.terms.topics == switch::checksum_of(topics)
 }
 
 /// Finishes the switch `current` that an earlier command has begun, or without `--execute` describes it.
 async fn resume(
     parsed: &Parsed,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     sides: &Sides,
     current: Switch,
     topics: Vec<String>,
@@ -136,7 +156,7 @@ async fn resume(
         return print_outcome(parsed, "unfinished", &text);
     }
 
-    // The source has stored the name of the reverse link, unless the switch has not reached it yet.
+    // The source stores the name of the reverse link as soon as it takes part in the switch.
     let reverse_link = match sides.at_source().filter(|switch| switch.serial == current.serial) {
         Some(at_source) => at_source.link.clone(),
         None => plan::await_reverse_link(source, sides).await?,
@@ -148,7 +168,7 @@ async fn resume(
         topics,
         terms: current.terms,
     };
-    execute(parsed, source, cluster, &order).await
+    execute(parsed, source, destination, &order).await
 }
 
 /// Plans a new switch and prints the plan. With `--execute`, and if there is no obstacle, creates the
@@ -156,16 +176,17 @@ async fn resume(
 async fn begin(
     parsed: &Parsed,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     sides: &Sides,
     link: &Link,
     serial: i64,
     topics: Vec<String>,
 ) -> Result<i32, Failure> {
-    let plan = Box::pin(plan::make(parsed, source, cluster, sides, link, serial, topics)).await?;
+    let plan =
+        Box::pin(plan::make(parsed, source, destination, sides, link, serial, topics)).await?;
     let is_refused = plan.report.findings.with_level(Level::Obstacle).next().is_some();
     if is_refused || !parsed.has("execute") {
-        let closing_line = if is_refused { "Nothing has changed.\n" } else { DRY };
+        let closing_line = if is_refused { "Nothing has changed.\n" } else { DRY_RUN_NOTICE };
         print(
             parsed,
             &json!({"state": "planned", "plan": plan.report.json()}),
@@ -181,7 +202,7 @@ async fn begin(
         mirrors::create(source, new).await?;
         plan::await_reverse_link(source, sides).await?;
     }
-    execute(parsed, source, cluster, &plan.order).await
+    execute(parsed, source, destination, &plan.order).await
 }
 
 /// Runs the switch that `order` describes, waits until the source mirrors the destination `cluster`,
@@ -189,11 +210,11 @@ async fn begin(
 async fn execute(
     parsed: &Parsed,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     order: &Order,
 ) -> Result<i32, Failure> {
     let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
-    let mut switcher = Switcher::new(source, cluster, &tell);
+    let mut switcher = Switcher::new(source, destination, &tell);
     // The cap keeps a huge `--timeout` from overflowing when it is added to the present time.
     let patience = Duration::from_secs(seconds.min(u32::MAX.into()));
     Box::pin(switcher.run(order, patience)).await.map_err(|failed| match failed {
@@ -253,15 +274,15 @@ fn reversal_problem(topics: &[Described], link: &str) -> Option<String> {
     None
 }
 
-/// Takes the switch back, unless the destination `cluster` has decided to take over.
+/// Takes the switch back, unless the destination has decided to take over.
 async fn cancel(
     parsed: &Parsed,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     sides: &Sides,
 ) -> Result<i32, Failure> {
-    // The destination's stage tells. `Cancelled` is cancelled again, in case the source has not
-    // lifted its fences yet. From `Opening` on, the destination has decided.
+    // The destination's stage decides what can be done. `Cancelled` is cancelled again, in case the
+    // source has not lifted its fences yet. From `Opening` on, the destination has decided.
     let serial = match sides.at_destination().map(|switch| (switch.stage, switch.serial)) {
         Some((Stage::Awaiting | Stage::Cancelled, serial)) => serial,
         Some((Stage::Opening | Stage::Serving, _)) => return Err(too_late()),
@@ -272,11 +293,11 @@ async fn cancel(
         return print_outcome(
             parsed,
             "unfinished",
-            &format!("The switch can be taken back.\n{DRY}"),
+            &format!("The switch can be taken back.\n{DRY_RUN_NOTICE}"),
         );
     }
 
-    let mut switcher = Switcher::new(source, cluster, &tell);
+    let mut switcher = Switcher::new(source, destination, &tell);
     let is_cancelled = Box::pin(switcher.cancel(serial)).await.map_err(Failure::new)?;
     if is_cancelled {
         print_outcome(
@@ -320,7 +341,7 @@ pub(super) async fn unfence(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
     }
     if !parsed.has("execute") {
         let warning = "The other cluster is not asked. If it takes writes too, the two will have different records.";
-        return print_outcome(parsed, "planned", &format!("{text}{warning}\n{DRY}"));
+        return print_outcome(parsed, "planned", &format!("{text}{warning}\n{DRY_RUN_NOTICE}"));
     }
     switch::unfence(cluster).await?;
     print_outcome(parsed, "unfenced", &text)

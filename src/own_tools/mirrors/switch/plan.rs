@@ -30,12 +30,12 @@ pub(super) struct Plan {
     pub(super) report: Report,
 }
 
-/// Plans the switch of `topics` with the number `serial`, and finds its obstacles. `cluster` is the
-/// destination. Apart from running a round of the link's sync, it changes nothing.
+/// Plans the switch of `topics` with the number `serial`, and finds its obstacles. Apart from running
+/// a round of the link's sync, it changes nothing.
 pub(super) async fn make(
     parsed: &Parsed,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     sides: &Sides,
     link: &Link,
     serial: i64,
@@ -44,9 +44,9 @@ pub(super) async fn make(
     // Sync first, so that the check does not find what the next round would mend. If the round
     // fails, the check reports that.
     let is_last_round = false;
-    let _ = switch::sync(cluster, &link.name, is_last_round).await;
+    let _ = switch::sync(destination, &link.name, is_last_round).await;
     let (mut findings, may_hide_obstacles) =
-        link::findings(parsed, source, cluster, link, Some(&topics)).await?;
+        link::findings(parsed, source, destination, link, Some(&topics)).await?;
     if may_hide_obstacles && !parsed.has("allow-unchecked") {
         findings.obstacle(
             "rights",
@@ -75,7 +75,7 @@ pub(super) async fn make(
     let (reverse_link, new_link) = match find_reverse_link(&peers, sides) {
         Some(name) => (name, None),
         None => {
-            let new = new_link(parsed, cluster, link, &peers, &mut findings)?;
+            let new = new_link(parsed, destination, link, &peers, &mut findings)?;
             (new.name.clone(), Some(new))
         }
     };
@@ -83,15 +83,15 @@ pub(super) async fn make(
 
     let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, has_selected_topics);
-    // If the user has deliberately left topics behind, no client is redirected, and these checks do
-    // not apply.
-    if moves_clients || !has_selected_topics {
-        judge_clients(&mut findings, source, cluster, &order.terms).await?;
-        judge_group_settings(&mut findings, source, cluster).await?;
+    // If the user has deliberately left topics behind, no client is redirected.
+    let is_partial_on_purpose = has_selected_topics && !moves_clients;
+    if !is_partial_on_purpose {
+        judge_clients(&mut findings, source, destination, &order.terms).await?;
+        judge_group_settings(&mut findings, source, destination).await?;
     }
 
     let from = source.bootstrap().join(",");
-    let to = cluster.bootstrap().join(",");
+    let to = destination.bootstrap().join(",");
     let subject = describe_steps(&from, &to, &order, new_link.is_some());
     Ok(Plan { order, new_link, report: Report { subject, findings, estimate: None } })
 }
@@ -141,7 +141,7 @@ pub(super) async fn await_reverse_link(
 /// operator's own login is never stored in a cluster.
 fn new_link(
     parsed: &Parsed,
-    cluster: &Cluster,
+    destination: &Cluster,
     link: &Link,
     peers: &Peers,
     findings: &mut Findings,
@@ -151,11 +151,12 @@ fn new_link(
         Link { name: parsed.value("profile").unwrap_or("back").to_owned(), ..link.clone() };
     // Keep what is mirrored, and drop the address and the login.
     new.settings.retain(|key, _| key.starts_with("mirror.") && key != SCHEMAS_TOPIC);
-    new.settings.insert(BOOTSTRAP.to_owned(), cluster.bootstrap().join(","));
+    new.settings.insert(BOOTSTRAP.to_owned(), destination.bootstrap().join(","));
     new.settings.extend(properties(parsed, "mirror-config")?);
 
     let subject = format!("the source's cluster mirror '{}'", new.name);
-    // A link of this name may exist already, although none reaches this cluster.
+    // A link of this name may exist already, although none reaches this cluster. `peers` then has
+    // the cluster that it reaches, or the reason why it reaches none.
     if let Some(peer) = peers.get(&new.name) {
         let why = peer.clone().err().unwrap_or_else(|| "It leads to another one.".to_owned());
         let next =
@@ -202,11 +203,11 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
         let topic = sides.source.topics.get(*name);
         topic.is_none_or(|topic| topic.is_mirrored || topic.fence.is_some())
     });
-    let others = list_some(read_only);
-    if !others.is_empty() {
+    let read_only_names = list_some(read_only);
+    if !read_only_names.is_empty() {
         findings.obstacle(
             "topics",
-            others,
+            read_only_names,
             "the source takes no writes of applications there",
             "leave them out with --exclude",
         );
@@ -249,7 +250,7 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
 async fn judge_clients(
     findings: &mut Findings,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
     terms: &Terms,
 ) -> Result<(), Failure> {
     // Ask the source how its connected clients have logged in, and the destination whether it would
@@ -257,7 +258,7 @@ async fn judge_clients(
     let at_source = ask_all(source, &LoginsQuestion).await;
     let mut logins = at_source.joined.logins;
     logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
-    let at_destination = ask_all(cluster, &AdmitsQuestion(logins)).await;
+    let at_destination = ask_all(destination, &AdmitsQuestion(logins)).await;
     for error in at_source.errors.into_iter().chain(at_destination.errors) {
         findings.obstacle(
             "clients",
@@ -278,7 +279,7 @@ async fn judge_clients(
     // Transactional producers move with their producer ids. Find the ids that belong to different
     // transactional ids in the two clusters. The empty list asks for all producer ids.
     let source_producers = find_by_producer_ids(source, Vec::new()).await?;
-    let destination_producers = find_by_producer_ids(cluster, Vec::new()).await?;
+    let destination_producers = find_by_producer_ids(destination, Vec::new()).await?;
     let mut colliding = Vec::new();
     for (producer_id, (_, at_destination)) in &destination_producers {
         if let Some((_, at_source)) = source_producers.get(producer_id)
@@ -287,12 +288,12 @@ async fn judge_clients(
             colliding.push(&at_destination.transactional_id);
         }
     }
-    let shared = list_some(colliding);
-    if !shared.is_empty() {
+    let colliding_ids = list_some(colliding);
+    if !colliding_ids.is_empty() {
         let cause = "these transactional ids are older than the link, and share their producer ids with some of the source";
         findings.obstacle(
             "clients",
-            shared,
+            colliding_ids,
             cause,
             "restart their producers here, or run vltava transactions forceTerminateTransaction",
         );
@@ -315,14 +316,14 @@ async fn judge_clients(
 async fn judge_group_settings(
     findings: &mut Findings,
     source: &mut Cluster,
-    cluster: &mut Cluster,
+    destination: &mut Cluster,
 ) -> Result<(), Failure> {
     for group in settings::resources(source, GROUP).await.map_err(link::at_source)? {
         let at_source =
             settings::describe(source, GROUP, &group, Scope::All).await.map_err(link::at_source)?;
-        let at_destination = settings::describe(cluster, GROUP, &group, Scope::All).await?;
+        let at_destination = settings::describe(destination, GROUP, &group, Scope::All).await?;
 
-        // The other settings are defaults of the brokers.
+        // Keep only what is set for the group itself, and not the brokers' defaults.
         let group_settings = at_source
             .into_iter()
             .filter(|config| config.config_source == ConfigSource::Group.code());

@@ -26,8 +26,8 @@ impl CommandLine {
     pub(crate) fn new(arguments: &[String], variables: &BTreeMap<String, String>) -> Self {
         let program =
             arguments.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-        // Kafka shows by its main class. Without that, a program with the name of Kafka's start
-        // script is taken for Vltava too.
+        // A process with Kafka's main class is Kafka. Kafka's start script replaces itself with such
+        // a process, so a program that keeps the script's name is Vltava, installed in its place.
         let main = arguments.iter().position(|argument| argument == MAIN);
         let is_vltava = main.is_none()
             && (program.contains("vltava") || program.starts_with("kafka-server-start"));

@@ -22,7 +22,8 @@ const KAFKAS_FOLDER: &str = "remote-log-index-cache";
 
 /// Reports the settings in the node's configuration file that matter when going back to Kafka.
 pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
-    check_vltava_settings(settings, "", findings);
+    let no_owner = "";
+    check_vltava_settings(settings, no_owner, findings);
     if let Some(path) = settings.get(JAAS_FILE) {
         findings.difference(
             "jvm-switch",
@@ -36,25 +37,25 @@ pub(crate) fn check_file(settings: &Settings, findings: &mut Findings) {
     // provider for each.
     let has_providers =
         settings.get("config.providers").is_some_and(|list| !list.trim().is_empty());
-    let names: Vec<_> =
+    let with_references: Vec<_> =
         settings.iter().filter(|(_, value)| has_reference(value)).map(|(name, _)| name).collect();
-    if !has_providers && !names.is_empty() {
+    if !has_providers && !with_references.is_empty() {
         let next =
             "name the providers in config.providers, each with its config.providers.NAME.class";
         findings.obstacle(
             "provider",
-            list(names),
+            list(with_references),
             "Kafka resolves no reference without config.providers",
             next,
         );
     }
 
     let from_vault = settings.iter().filter(|(_, value)| value.contains("${vault:"));
-    let names: Vec<_> = from_vault.map(|(name, _)| name).collect();
-    if !names.is_empty() && !settings.contains_key("config.providers.vault.class") {
+    let vault_settings: Vec<_> = from_vault.map(|(name, _)| name).collect();
+    if !vault_settings.is_empty() && !settings.contains_key("config.providers.vault.class") {
         findings.obstacle(
             "provider",
-            list(names),
+            list(vault_settings),
             "Kafka does not ask Vault, and would take the reference itself as the value",
             "have Vault's agent write the secrets to a file, and name it by ${file:PATH:KEY}",
         );
@@ -172,7 +173,7 @@ fn is_traditional_key(text: &str) -> bool {
     ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
 }
 
-/// Reports what Kafka cannot use in a log directory: encrypted segments, a journal that is not empty,
+/// Reports what Kafka cannot use in a log directory: encrypted segments, a journal that is left over,
 /// and folders that it does not know.
 pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
     let encrypted: Vec<_> = dir
@@ -213,10 +214,10 @@ pub(super) fn check_dir(dir: &Dir, findings: &mut Findings) {
 /// Reports the features in use that Kafka lacks, and the settings of other brokers that only Vltava
 /// has. The settings in `reported` have their findings already.
 pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut Findings) {
-    // Vltava can apply ACLs to groups of users and to roles. Such ACLs matter only if a node does.
-    let knows_groups = has_groups(reported) || facts.files.values().any(has_groups);
+    // Vltava can apply ACLs to groups of users and to roles, but only if a node is set up for that.
+    let has_user_groups = has_groups(reported) || facts.files.values().any(has_groups);
     // Split them into denials, which Kafka would not enforce, and grants, which members would lose.
-    let group_acls: &[_] = if knows_groups { &facts.group_acls } else { &[] };
+    let group_acls: &[_] = if has_user_groups { &facts.group_acls } else { &[] };
     let (denials, grants): (Vec<_>, Vec<_>) =
         group_acls.iter().partition(|acl| acl.is_group_denial());
     let [denied, allowed] = [denials, grants]
@@ -250,7 +251,13 @@ pub(super) fn check_cluster(facts: &Facts, reported: &Settings, findings: &mut F
         );
     }
 
-    // Finally the settings in each broker's file, and the dynamic ones. `None` means all brokers.
+    check_other_brokers(facts, reported, findings);
+}
+
+/// Reports the settings that only Vltava has, in each broker's file and among the dynamic ones. The
+/// settings in `reported` have their findings already.
+fn check_other_brokers(facts: &Facts, reported: &Settings, findings: &mut Findings) {
+    // The id `None` stands for all brokers.
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
         let mut unreported = settings.clone();

@@ -44,7 +44,8 @@ pub(crate) fn judge(facts: &Facts, way: Way, reported: &Settings, findings: &mut
             check_tiered_topics(facts, findings);
             check_confluent_tiers(facts, findings);
             check_topic_settings(facts, findings);
-            check_broker_settings(facts, reported, findings);
+            check_dynamic_settings(facts, findings);
+            check_plug_ins_in_files(facts, reported, findings);
         }
         Way::Back(release) => {
             versions::way_back(facts, release, findings);
@@ -159,9 +160,8 @@ fn check_topic_settings(facts: &Facts, findings: &mut Findings) {
     }
 }
 
-/// Reports the dynamic settings of brokers that Vltava would ignore, and the Java plug-ins in their
-/// files. The plug-ins in `reported` have their findings already.
-fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Findings) {
+/// Reports the dynamic settings of brokers that name Java classes, or that Vltava would ignore.
+fn check_dynamic_settings(facts: &Facts, findings: &mut Findings) {
     for (id, settings) in &facts.dynamic {
         // Without a broker's id, these are the cluster-wide defaults.
         let is_per_broker = id.is_some();
@@ -191,7 +191,11 @@ fn check_broker_settings(facts: &Facts, reported: &Settings, findings: &mut Find
             }
         }
     }
+}
 
+/// Reports the Java plug-ins in the configuration files of brokers. The plug-ins in `reported` have
+/// their findings already.
+fn check_plug_ins_in_files(facts: &Facts, reported: &Settings, findings: &mut Findings) {
     // The brokers that have each plug-in, by the setting that names it.
     let mut in_files: BTreeMap<(&String, PlugIn), Vec<NodeId>> = BTreeMap::new();
     for (id, settings) in &facts.files {
@@ -234,13 +238,13 @@ pub(crate) fn judge_node(
 
     // The `meta.properties` of the node's directories must name the cluster that was asked.
     let formatted: Vec<_> = dirs.iter().filter_map(|dir| dir.properties.as_ref()).collect();
-    if let Some(of_brokers) = &facts.cluster_id
-        && let Some(of_dirs) =
+    if let Some(brokers_cluster_id) = &facts.cluster_id
+        && let Some(dirs_cluster_id) =
             formatted.first().and_then(|properties| properties.cluster_id.as_ref())
-        && of_brokers != of_dirs
+        && brokers_cluster_id != dirs_cluster_id
     {
         let cause = format!(
-            "the brokers belong to the cluster {of_brokers}, and the node's directories to {of_dirs}"
+            "the brokers belong to the cluster {brokers_cluster_id}, and the node's directories to {dirs_cluster_id}"
         );
         // Nothing else can be compared with another cluster.
         return findings.obstacle(
@@ -285,7 +289,8 @@ pub(crate) fn judge_node(
         check_defaults(defaults, config, findings);
     }
     if let Some(layout) = &facts.layout {
-        check_health(layout, facts.unknown.is_empty(), findings);
+        let were_all_answered = facts.unknown.is_empty();
+        check_health(layout, were_all_answered, findings);
         check_stop(layout, id, findings);
     }
 }
@@ -313,13 +318,13 @@ fn check_defaults(running: &Settings, config: &Config, findings: &mut Findings) 
 }
 
 /// Reports a missing active controller, nodes that are away, and partitions that lack replicas.
-/// `has_rights` is false if other requests have failed too. The user may then merely lack the
-/// permission to ask the controller, so its absence counts as unchecked, and not as an obstacle.
-fn check_health(layout: &Layout, has_rights: bool, findings: &mut Findings) {
+/// Unless the other requests `were_all_answered`, the user may merely lack the permission to ask the
+/// controller. Its absence then counts as unchecked, and not as an obstacle.
+fn check_health(layout: &Layout, were_all_answered: bool, findings: &mut Findings) {
     const NEXT: &str = "wait, or fix it first: `vltava cluster status` shows more";
     // The layout has no voters if no active controller has described the quorum.
     if layout.voters.is_empty() {
-        let level = if has_rights { Level::Obstacle } else { Level::Unchecked };
+        let level = if were_all_answered { Level::Obstacle } else { Level::Unchecked };
         findings.add(
             level,
             "health",

@@ -117,11 +117,8 @@ fn check_dir(config: &Config, dir: &Dir, findings: &mut Findings) {
     let Some(properties) = &dir.properties else {
         // The directory is not formatted, unless it could not be read, which is reported above.
         if !dir.is_closed && dir.errors.is_empty() {
-            let cause = if dir.volume.is_some() {
-                "it has no meta.properties"
-            } else {
-                "it does not exist"
-            };
+            let exists = dir.volume.is_some();
+            let cause = if exists { "it has no meta.properties" } else { "it does not exist" };
             findings.obstacle("directory", &place, cause, "name the directories of the running node, and mount their disks; do not format them");
         }
         return;
@@ -196,8 +193,8 @@ fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
 
     // Compare each directory's cluster id with that of the first, and its own id with all before it.
     for (index, (place, properties)) in formatted.iter().enumerate() {
-        let mut earlier = formatted.iter().take(index);
-        if let Some((first, first_properties)) = earlier.clone().next()
+        let earlier = &formatted[..index];
+        if let Some((first, first_properties)) = earlier.first()
             && let (Some(cluster_id), Some(first_id)) =
                 (&properties.cluster_id, &first_properties.cluster_id)
             && cluster_id != first_id
@@ -214,7 +211,7 @@ fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
 
         let id = properties.directory_id;
         if let Some((other, _)) =
-            earlier.find(|(_, other)| id.is_some() && other.directory_id == id)
+            earlier.iter().find(|(_, other)| id.is_some() && other.directory_id == id)
         {
             findings.obstacle(
                 "directory-id",
@@ -225,6 +222,11 @@ fn check_consistency(dirs: &[Dir], findings: &mut Findings) {
         }
     }
 
+    check_duplicate_partitions(dirs, findings);
+}
+
+/// Reports the partitions that are in more than one of a node's directories.
+fn check_duplicate_partitions(dirs: &[Dir], findings: &mut Findings) {
     let mut copies: BTreeMap<&TopicPartition, usize> = BTreeMap::new();
     for replica in dirs.iter().flat_map(|dir| &dir.replicas) {
         *copies.entry(&replica.at).or_default() += 1;

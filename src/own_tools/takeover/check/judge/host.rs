@@ -37,10 +37,16 @@ pub(crate) fn judge(
     }
 
     check_open_files(machine, process, findings);
+    check_packaged_units(config, user, findings);
+}
+
+/// Reports the log directories that the systemd units of Vltava's packages may not write.
+fn check_packaged_units(config: &Config, user: &User, findings: &mut Findings) {
+    let (packaged_user, writable_dir) = PACKAGED;
     let mut outside = config.all_log_dirs();
-    outside.retain(|dir| !dir.starts_with(PACKAGED.1));
-    if user.name == PACKAGED.0 && !outside.is_empty() {
-        let cause = format!("the packaged systemd units may write only below {}", PACKAGED.1);
+    outside.retain(|dir| !dir.starts_with(writable_dir));
+    if user.name == packaged_user && !outside.is_empty() {
+        let cause = format!("the packaged systemd units may write only below {writable_dir}");
         let next = "if you use one, add ReadWritePaths= with these by `systemctl edit`";
         let paths = list(outside.iter().map(|dir| dir.display()));
         findings.difference("rights", paths, cause, next);
@@ -133,8 +139,8 @@ fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
     }
 }
 
-/// Judges the limit of open files. The new node gets that of this check, or that of the old node if it is started in
-/// the same way.
+/// Judges the limit of open files. The new node inherits either the limit of this check or that of
+/// the old node, depending on how it is started, so the lower one is judged.
 fn check_open_files(machine: &Host, process: Option<&Process>, findings: &mut Findings) {
     let (limit, whose) = match process.and_then(|process| process.files_max) {
         Some(limit) if limit < machine.files_max => (limit, "the running node"),

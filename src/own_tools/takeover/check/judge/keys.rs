@@ -72,10 +72,10 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
         "security.providers" => {
             (true, "do without it under Kafka first: Vltava has its own TLS and logins")
         }
-        // This setting names no class.
-        _ if find_setting(key)
-            .is_none_or(|key| key.kind != Kind::Class && !key.name.ends_with(".class.name")) =>
+        _ if !find_setting(key)
+            .is_some_and(|key| key.kind == Kind::Class || key.name.ends_with(".class.name")) =>
         {
+            // This setting names no class.
             return Vec::new();
         }
         _ if key.starts_with("sasl.") => {
@@ -129,7 +129,8 @@ pub(crate) fn build_config(
     let has_essentials = remove_invalid(settings, vltava_findings);
     check_providers(settings, vltava_findings);
     check_old_tls(settings, vltava_findings);
-    if check_zookeeper(settings, file, findings) || !has_essentials {
+    let uses_zookeeper = check_zookeeper(settings, file, findings);
+    if uses_zookeeper || !has_essentials {
         return None;
     }
 
@@ -306,7 +307,7 @@ pub(crate) fn warnings(lines: &[String], place: &dyn Display, findings: &mut Fin
 }
 
 /// Reports the settings that Kafka reads differently from Vltava, because Kafka reads every file as
-/// Latin-1 and knows no byte order mark. Returns those whose values differ, as Kafka reads them.
+/// Latin-1 and knows no byte order mark. Returns Kafka's value for each setting whose values differ.
 pub(crate) fn check_encoding(
     bytes: &[u8],
     file: &dyn Display,
@@ -383,8 +384,8 @@ pub(crate) fn check_overrides(
     pairs
 }
 
-/// Reports how the `checked` settings differ from those of the `running` node, whose file is
-/// `original`. Only a lost authorizer is an obstacle.
+/// Compares the `checked` settings, which may be an edited copy, with those of the `running` node,
+/// whose file is `original`. Only a lost authorizer is an obstacle.
 pub(crate) fn compare_copy(
     running: &Settings,
     checked: &Settings,
