@@ -35,11 +35,15 @@ fn page() -> String {
     }
 
     for program in sorted_programs() {
+        page += &format!("\n## {}\n", program.name);
         for help in program.helps() {
+            // The forms of a command that have its name, as those of `restore`, share its heading.
             let name = help.name();
-            let level = if name == program.name { "##" } else { "###" };
+            if name != program.name {
+                page += &format!("\n### {name}\n");
+            }
             let text = help.to_string();
-            page += &format!("\n{level} {name}\n\n```text\n{}\n```\n", text.trim_end());
+            page += &format!("\n```text\n{}\n```\n", text.trim_end());
         }
     }
     page

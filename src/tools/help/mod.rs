@@ -35,8 +35,9 @@ const PROFILE: Section = (
     "Profile",
     &[opt(
         "--profile NAME",
-        "Take address, login and registry from ~/.config/vltava/profiles/NAME.properties. Other options win. \
-         A command that names no cluster uses VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER, 'vltava profiles use' \
+        "Read the address, the login and the schema registry from \
+         ~/.config/vltava/profiles/NAME.properties. Other options override the profile. A command \
+         that names no cluster uses VLTAVA_PROFILE, VLTAVA_BOOTSTRAP_SERVER, 'vltava profiles use' \
          or a running 'vltava dev'.",
     )
     .newer()],

@@ -43,8 +43,8 @@ impl Help<'_> {
             }
         }
 
-        let commands: Vec<_> = self.program.commands.iter().map(|command| command.name).collect();
-        if !commands.is_empty() {
+        if !self.program.commands.is_empty() {
+            let commands: Vec<_> = self.program.verbs().collect();
             parts.push(format!("{{{}}} ...", commands.join(",")));
         } else if !self.program.operands.is_empty() {
             parts.push(self.program.operands.to_owned());
@@ -65,9 +65,15 @@ impl Help<'_> {
 
     /// The sub-commands, the arguments, and the options by task, each list with its title.
     pub fn lists(&self) -> Vec<(&'static str, Entries)> {
-        let Program { commands, arguments, .. } = self.program;
-        let commands =
+        let Program { commands, arguments, forms, .. } = self.program;
+        let mut commands: Entries =
             commands.iter().map(|command| (command.name.to_owned(), command.purpose)).collect();
+        // A form with a word of its own, such as `cluster status`, is a sub-command to the reader.
+        for form in *forms {
+            if let Some(word) = form.name.split(' ').nth(2) {
+                commands.push((word.to_owned(), form.purpose));
+            }
+        }
         let arguments = arguments.iter().map(|&(form, text)| (form.to_owned(), text)).collect();
         let entry =
             |option: &Opt| (option.with_value(&option.title().replace('/', ", ")), option.text);

@@ -15,11 +15,11 @@ const NODES: Section = (
 
 pub const CLUSTER: Program = Program::new(
     "vltava cluster",
-    "Shows the id and the nodes of a cluster, and unregisters nodes that are gone.",
+    "Shows the health, the id and the nodes of a cluster, and unregisters nodes that are gone.",
 )
 .examples(&[
     (
-        "All brokers, also those that are down",
+        "All brokers, including those that are down",
         "vltava cluster list-endpoints -b localhost:9092 --include-fenced-brokers",
     ),
     ("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4"),
@@ -34,7 +34,7 @@ const ID: Program =
         .options(&[NODES]);
 
 const UNREGISTER: Program =
-    Program::new("unregister", "Removes a broker that will not come back from the metadata.")
+    Program::new("unregister", "Removes a permanently stopped broker from the cluster's metadata.")
         .examples(&[("Forget broker 4", "vltava cluster unregister -b localhost:9092 --id 4")])
         .options(&[
             NODES,
@@ -58,7 +58,7 @@ const UNREGISTER_CONTROLLER: Program =
 
 const ENDPOINTS: Program = Program::new(
     "list-endpoints",
-    "Prints address and rack of each broker, or of each controller.",
+    "Prints the address and the rack of each broker or controller.",
 )
 .examples(&[("The controllers", "vltava cluster list-endpoints -C localhost:9093")])
 .options(&[
@@ -67,101 +67,154 @@ const ENDPOINTS: Program = Program::new(
         "Nodes",
         &[opt(
             "--include-fenced-brokers",
-            "Also brokers that are registered and do not serve. Not with --bootstrap-controller.",
+            "Also list fenced brokers, which are registered but do not serve clients. Cannot be \
+             combined with --bootstrap-controller.",
         )],
     ),
 ]);
 
 const APIS: Program = Program::new(
     "api-versions",
-    "Prints the requests and versions that each broker, or each controller, understands.",
+    "Prints the APIs and versions that each broker or controller supports.",
 )
-.examples(&[("Those of the brokers", "vltava cluster api-versions -b localhost:9092")])
+.examples(&[("The API versions of the brokers", "vltava cluster api-versions -b localhost:9092")])
 .options(&[NODES]);
 
-pub const CLUSTER_STATUS: Program = Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
-    .examples(&[
-        ("Look once", "vltava cluster status -b localhost:9092"),
-        ("Follow a restart", "vltava cluster status -b localhost:9092 --watch"),
-    ])
-    .options(&[
-        OWN_CONNECTION,
-        ("Output", &[
-            opt("--json", "Print all of it as JSON, for programs."),
-            opt("--watch", "Print it again every two seconds, until Ctrl-C."),
-        ]),
-    ])
-    .notes("It shows controllers, brokers and disks, and the partitions that lack replicas or a leader, with the \
-            reason.\n\
-            Exit codes: 0 healthy, 1 it works with less redundancy than configured, 2 some partitions cannot be \
-            written, a disk is full, or there is no active controller, 3 no broker answers.");
+pub const CLUSTER_STATUS: Program =
+    Program::new("vltava cluster status", "Shows whether a cluster is healthy.")
+        .examples(&[
+            ("Look once", "vltava cluster status -b localhost:9092"),
+            ("Follow a restart", "vltava cluster status -b localhost:9092 --watch"),
+        ])
+        .options(&[
+            OWN_CONNECTION,
+            (
+                "Output",
+                &[
+                    opt("--json", "Print the status as JSON, for programs."),
+                    opt("--watch", "Print the status every two seconds, until Ctrl-C."),
+                ],
+            ),
+        ])
+        .notes(
+            "The report shows controllers, brokers and disks. It also lists the partitions that \
+            lack replicas or a leader, with the reason.\n\
+            Exit codes: 0 healthy, 1 the cluster works with less redundancy than configured, 2 \
+            some partitions cannot be written, a disk is full, or there is no active controller, 3 \
+            no broker answers.",
+        );
 
-pub const WHY: Program = Program::new("vltava why",
-    "Explains a state of the cluster: the cause, the values that show it, and the next step.")
-    .examples(&[
-        ("A group is behind", "vltava why -b localhost:9092 lag billing"),
-        ("A user is refused", "vltava why -b localhost:9092 acl User:alice Read topic:orders"),
-    ])
-    .arguments("{group,healer,isr,lag,lso,leader,acl} ...", &[
+pub const WHY: Program = Program::new(
+    "vltava why",
+    "Diagnoses a problem in the cluster, and prints the cause, the evidence and the next step.",
+)
+.examples(&[
+    ("A group is behind", "vltava why -b localhost:9092 lag billing"),
+    ("A user is refused", "vltava why -b localhost:9092 acl User:alice Read topic:orders"),
+])
+.arguments(
+    "{group,healer,isr,lag,lso,leader,acl} ...",
+    &[
         ("group NAME", "Why does a group have no members, or keep rebalancing?"),
-        ("healer", "Why does the healer move replicas, suggest it, or wait?"),
+        (
+            "healer",
+            "Why does the healer, which reassigns replicas automatically, move replicas, suggest \
+             moves, or wait?",
+        ),
         ("isr TOPIC[-PARTITION]", "Why are replicas not in sync?"),
         ("lag GROUP", "Why is a group behind?"),
         ("lso TOPIC-PARTITION", "Why do read_committed consumers not see the newest records?"),
-        ("leader TOPIC-PARTITION", "Why does a partition have no leader, or not its preferred one?"),
-        ("acl PRINCIPAL OPERATION RESOURCE",
-            "Why may User:NAME not do Read, Write, ... on topic:NAME, group:NAME, transactional-id:NAME, cluster, \
-             or the masked fields tag:TAG/TOPIC?"),
-    ])
-    .options(&[
-        OWN_CONNECTION,
-        ("Details of a question", &[
-            opt("--seconds N",
-                "For lag: how long to watch the commits; otherwise 6 to 65 s, until they tell the answer. For group \
-                 and lso: how long a rebalance or a transaction may take; otherwise 12 s and 60 s."),
+        (
+            "leader TOPIC-PARTITION",
+            "Why does a partition have no leader, or not its preferred one?",
+        ),
+        (
+            "acl PRINCIPAL OPERATION RESOURCE",
+            "Why is User:NAME refused an operation, such as Read or Write? RESOURCE is topic:NAME, \
+             group:NAME, transactional-id:NAME, cluster, or tag:TAG/TOPIC for masked fields.",
+        ),
+    ],
+)
+.options(&[
+    OWN_CONNECTION,
+    (
+        "Details of a question",
+        &[
+            opt(
+                "--seconds N",
+                "For lag: how many seconds to watch the group's commits (default: 6 to 65, until \
+                 the answer is clear). For group: how many seconds a rebalance may take (default: \
+                 12). For lso: how many seconds a transaction may take (default: 60).",
+            ),
             opt("--host ADDRESS", "For acl: the address of the client."),
-            opt("--member-of GROUP", "For acl: a group of the user's login. Repeat it for each group."),
-        ]),
-        ("Output", &[opt("--json", "Print the answer as JSON, for programs.")]),
-    ])
-    .notes("Exit codes: 0 nothing is wrong, 1 there is a cause, or a request fails, 2 the command line is invalid, \
-            3 no broker answers.");
+            opt(
+                "--member-of GROUP",
+                "For acl: a user group that the user belongs to at login. Repeat it for each \
+                 group.",
+            ),
+        ],
+    ),
+    ("Output", &[opt("--json", "Print the answer as JSON, for programs.")]),
+])
+.notes(
+    "Exit codes: 0 nothing is wrong, 1 a cause was found, or a request fails, 2 the command \
+            line is invalid, 3 no broker answers.",
+);
 
-pub const EVENTS: Program = Program::new("vltava events",
-    "Tells what has happened: who has changed what, and what the cluster has decided and why.")
-    .examples(&[
-        ("What happened last night", "vltava events -b localhost:9092 --since 12h"),
-        ("Who has changed a topic", "vltava events -b localhost:9092 --topic orders --since 4w"),
-    ])
-    .options(&[
-        OWN_CONNECTION,
-        ("Choice", &[
-            opt("--since TIME", "An age such as 12h, or a time such as 2027-01-31T03:00, in UTC. (default: 24h)"),
-            opt("--until TIME", "The end, in the same forms. (default: now)"),
+pub const EVENTS: Program = Program::new(
+    "vltava events",
+    "Shows a cluster's history: who changed what, and what the cluster decided and why.",
+)
+.examples(&[
+    ("What happened last night", "vltava events -b localhost:9092 --since 12h"),
+    ("Who has changed a topic", "vltava events -b localhost:9092 --topic orders --since 4w"),
+])
+.options(&[
+    OWN_CONNECTION,
+    (
+        "Choice",
+        &[
+            opt(
+                "--since TIME",
+                "Show events from this time on: an age such as 12h, or a time in UTC such as \
+                 2027-01-31T03:00. (default: 24h)",
+            ),
+            opt(
+                "--until TIME",
+                "Show events up to this time, written as for --since. (default: now)",
+            ),
             opt("--topic NAME", "Only the events of this topic."),
             opt("--group NAME", "Only the events of this group."),
             opt("--broker ID", "Only the events of this broker or controller."),
             opt("--user NAME", "Only the changes that this user has made."),
-        ]),
-        ("Report", &[
-            opt("--all", "Give each event its own line, also if it repeats another."),
+        ],
+    ),
+    (
+        "Report",
+        &[
+            opt("--all", "Print each event on its own line, even if it repeats another event."),
             opt("--json", "Print the events as JSON, for programs."),
-        ]),
-    ])
-    .notes("The last lines name what may be missing. \
-            Exit codes: 0 a broker has answered, 1 none has a history, 2 the command line is invalid.");
+        ],
+    ),
+])
+.notes(
+    "The history can have gaps, which the last lines of the output name. Exit codes: 0 a \
+            broker has answered, 1 no broker has a history, 2 the command line is invalid.",
+);
 
 pub const CLIENTS: Program = Program::new("vltava clients",
-    "Lists the clients of the cluster by what they cost, or the writers and readers of a topic.")
+    "Lists a cluster's clients by the load that they cause, or the producers and consumers of a \
+     topic.")
     .examples(&[
-        ("Who is loud", "vltava clients -b localhost:9092"),
+        ("The busiest clients", "vltava clients -b localhost:9092"),
         ("Whether a topic is still in use", "vltava clients -b localhost:9092 --topic orders"),
     ])
     .options(&[
         OWN_CONNECTION,
         ("Report", &[
-            opt("--topic NAME", "Only the clients that have written or got records of this topic."),
-            opt("--seconds N", "How long to measure the rates. (default: 3)"),
+            opt("--topic NAME",
+                "List only the clients that have produced to this topic or consumed from it."),
+            opt("--seconds N", "How many seconds to measure the rates for. (default: 3)"),
             opt("--top N", "How many clients the table shows. (default: 20)"),
             opt("--json", "Print all clients as JSON, for programs."),
         ]),
@@ -172,7 +225,7 @@ pub const CLIENTS: Program = Program::new("vltava clients",
 pub const TABLES: Program = Program::new("vltava tables",
     "Lists the Iceberg tables of the cluster's topics, with their lag and their problems.")
     .examples(&[
-        ("How far the tables are", "vltava tables -b localhost:9092"),
+        ("How far each table lags behind its topic", "vltava tables -b localhost:9092"),
         ("Erase a customer's rows",
             "vltava tables -b localhost:9092 --erase kafka.orders --column email --values people.txt --execute"),
         ("Keep rows for 90 days",
@@ -185,24 +238,38 @@ pub const TABLES: Program = Program::new("vltava tables",
             opt("--json", "Print the tables as JSON, with their folders."),
         ]),
         ("Changes", &[
-            opt("--drop TABLE", "Forget a table that is no longer written. Its files stay."),
-            opt("--register FILE", "Go on from this metadata file, after a recovery has made the cluster forget commits. \
-                With another catalog, give the name of the table."),
-            opt("--erase TABLE", "Erase rows, with all files and snapshots that had them."),
-            opt("--column NAME", "A column in which --erase looks, such as after.email or _kafka.key. Repeat it for more."),
-            opt("--values FILE", "The values whose rows --erase removes, one on each line."),
-            opt("--containing", "Also erase the rows in which a value is only a part of the column's text."),
+            opt("--drop TABLE", "Drop a table that is no longer written. Its files are kept."),
+            opt("--register FILE",
+                "Continue a table from this metadata file, after a recovery has made the cluster \
+                 forget commits. If the table is in an external catalog, give the table's name \
+                 instead of a file."),
+            opt("--erase TABLE",
+                "Erase the rows that --column and --values select, with all files and snapshots \
+                 that contained them."),
+            opt("--column NAME",
+                "The column that --erase searches, such as after.email or _kafka.key. May be \
+                 repeated."),
+            opt("--values FILE",
+                "A file with one value on each line. --erase removes the rows that have one of \
+                 these values."),
+            opt("--containing",
+                "Also erase the rows whose column contains one of the values as a part of its \
+                 text."),
             opt("--alter TABLE", "Show the properties of a table, or change them with --set."),
-            opt("--set NAME=VALUE", "A property for --alter. An empty value removes it. Repeat it for more."),
-            opt("--move TABLE", "Pass a table from the cluster's catalog to that of iceberg.catalog.uri."),
-            opt("--execute", "Make the change. Without this it is only shown."),
+            opt("--set NAME=VALUE",
+                "With --alter: set a table property. An empty value removes the property. May be \
+                 repeated."),
+            opt("--move TABLE",
+                "Move a table from the cluster's own catalog to the catalog at \
+                 iceberg.catalog.uri."),
+            opt("--execute", "Make the change. Without this option, the change is only shown."),
         ]),
     ])
     .notes("Exit codes: 0 all is well, 1 a table needs attention or a request is refused, 2 the command line is \
             invalid, 3 the writer of a table has not answered.");
 
 pub const BROKER_API_VERSIONS: Program = Program::new("vltava broker-api-versions",
-    "Prints the requests and versions that each broker understands.")
+    "Prints the APIs and versions that each broker supports.")
     .joptsimple()
     .examples(&[
         ("Ask all brokers", "vltava broker-api-versions --bootstrap-server localhost:9092"),
@@ -242,7 +309,7 @@ pub const LOG_DIRS: Program =
         ]);
 
 pub const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
-    "Chooses the metrics that clients push to the brokers.")
+    "Manages the subscriptions that say which metrics clients push to the brokers.")
     .joptsimple()
     .examples(&[
         ("The metrics of producers, once a minute",
@@ -259,12 +326,15 @@ pub const CLIENT_METRICS: Program = Program::new("vltava client-metrics",
             opt("--delete", "Remove a subscription.").one_of("action"),
         ]),
         ("Subscription", &[
-            opt("--name NAME", "Its name."),
-            opt("--generate-name", "With --alter: give a new one a random name."),
-            opt("--metrics PREFIXES", "The beginnings of the wanted metrics' names, separated by commas. * means all."),
-            opt("--interval MS", "The time between two pushes."),
+            opt("--name NAME", "The name of the subscription."),
+            opt("--generate-name", "With --alter: create a subscription with a random name."),
+            opt("--metrics PREFIXES",
+                "The prefixes of the metric names to collect, separated by commas. * means all \
+                 metrics."),
+            opt("--interval MS", "The time between two pushes, in milliseconds."),
             opt("--match K=REGEX",
-                "Only clients that fit, such as client_id=shop-.*. Separate several conditions by commas."),
+                "Collect only from clients that match, such as client_id=shop-.*. Separate several \
+                 conditions by commas."),
         ]),
     ]);
 
@@ -290,7 +360,7 @@ pub const PROFILES: Program = Program::new(
         "NAME HOST:PORT",
         &[
             ("NAME", "The name of the profile."),
-            ("HOST:PORT", "Some brokers, separated by commas."),
+            ("HOST:PORT", "The bootstrap servers, separated by commas."),
         ],
     )
     .options(&[(
@@ -305,9 +375,14 @@ pub const PROFILES: Program = Program::new(
             ),
             opt(
                 "--mechanism NAME",
-                "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: SCRAM-SHA-512)",
+                "The SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN. (default: \
+                 SCRAM-SHA-512)",
             ),
-            opt("--registry URL", "The schema registry, with the same login and certificates."),
+            opt(
+                "--registry URL",
+                "The URL of the schema registry. It is used with the same login and certificates \
+                 as the brokers.",
+            ),
             opt("--set K=V", "Any other property of Kafka's clients. May be repeated."),
         ],
     )]),
@@ -315,12 +390,15 @@ pub const PROFILES: Program = Program::new(
         .examples(&[("See all", "vltava profiles list")]),
     Program::new(
         "use",
-        "Chooses the profile of the commands that name no cluster, in all your terminals.",
+        "Sets the default profile, which commands that name no cluster use in all your terminals.",
     )
     .examples(&[("Work with the profile test", "vltava profiles use test")])
     .arguments("[NAME]", &[("NAME", "The name of the profile.")])
-    .options(&[("Choice", &[opt("--none", "Use no profile any more.")])]),
-    Program::new("test", "Connects to each broker of a profile, and to its registry.")
-        .examples(&[("Check the profile prod", "vltava profiles test prod")])
-        .arguments("NAME", &[("NAME", "The name of the profile.")]),
+    .options(&[("Choice", &[opt("--none", "Stop using a default profile.")])]),
+    Program::new(
+        "test",
+        "Tests the connection to each broker of a profile, and to its schema registry.",
+    )
+    .examples(&[("Check the profile prod", "vltava profiles test prod")])
+    .arguments("NAME", &[("NAME", "The name of the profile.")]),
 ]);

@@ -3,85 +3,159 @@
 use super::shared::{CLIENT_FILE_C, SERVER};
 use crate::help::{Program, opt};
 
-pub const BACKUP: Program = Program::new("vltava backup",
-    "Saves the committed records, settings and offsets of topics, and the cluster's ACLs and quotas.")
-    .examples(&[
-        ("Save everything", "vltava backup -b localhost:9092 --to backups"),
-        ("The backups in a bucket", "vltava backup --to s3://backups/shop --list"),
-    ])
-    .options(&[
-        ("Connection", &[SERVER, CLIENT_FILE_C]),
-        ("Backup", &[
-            opt("--to PLACE",
-                "A directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX. Credentials come \
-                 from the environment: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, \
-                 or AWS_PROFILE; AZURE_STORAGE_CONNECTION_STRING, or AZURE_STORAGE_ACCOUNT with AZURE_STORAGE_KEY, \
-                 AZURE_STORAGE_SAS_TOKEN or an identity; GOOGLE_APPLICATION_CREDENTIALS.").required(),
-            opt("--topics TOPICS", "A regular expression, or several separated by commas. All by default."),
+pub const BACKUP: Program = Program::new(
+    "vltava backup",
+    "Backs up the committed records, settings and offsets of topics, and the cluster's ACLs and \
+     quotas.",
+)
+.examples(&[
+    ("Save everything", "vltava backup -b localhost:9092 --to backups"),
+    ("The backups in a bucket", "vltava backup --to s3://backups/shop --list"),
+])
+.options(&[
+    ("Connection", &[SERVER, CLIENT_FILE_C]),
+    (
+        "Backup",
+        &[
+            opt(
+                "--to PLACE",
+                "Where to store the backup: a directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX \
+                 or gs://BUCKET/PREFIX. Credentials come from environment variables. For S3, set \
+                 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL, or set \
+                 AWS_PROFILE. For Azure, set AZURE_STORAGE_CONNECTION_STRING, or set \
+                 AZURE_STORAGE_ACCOUNT and use AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN or an \
+                 identity. For Google Cloud, set GOOGLE_APPLICATION_CREDENTIALS.",
+            )
+            .required(),
+            opt(
+                "--topics TOPICS",
+                "The topics, as one or more regular expressions separated by commas. (default: all \
+                 topics)",
+            ),
             opt("--list", "List the existing backups, and make none."),
-        ]),
-        ("Protected records", &[
-            opt("--encryption-keys FILE",
-                "The brokers' file of master keys. The records of an encrypted topic are saved under its key. \
-                 Without it they are saved unencrypted."),
-            opt("--vault-config FILE",
-                "A file with the settings vault.*, for wrapped master keys. The default is VAULT_ADDR with \
-                 VAULT_TOKEN."),
-            opt("--allow-masked",
-                "Save records whose fields are masked for this user. Without it such a topic is not saved."),
-        ]),
-    ])
-    .notes("Records that an earlier backup in the same place has are not copied again.");
+        ],
+    ),
+    (
+        "Protected records",
+        &[
+            opt(
+                "--encryption-keys FILE",
+                "The brokers' file of master keys. With this option, the records of an encrypted \
+                 topic are saved encrypted with the topic's key. Without it, they are saved \
+                 unencrypted.",
+            ),
+            opt(
+                "--vault-config FILE",
+                "A file with the vault.* settings, for master keys that Vault has wrapped. \
+                 (default: the variables VAULT_ADDR and VAULT_TOKEN)",
+            ),
+            opt(
+                "--allow-masked",
+                "Also save topics whose fields are masked for the backup's user. Without this \
+                 option, such a topic is not saved.",
+            ),
+        ],
+    ),
+])
+.notes(
+    "Backups are incremental: records that an earlier backup in the same place contains are \
+            not copied again.",
+);
 
-pub const RESTORE: Program = Program::new("vltava restore",
-    "Recreates the topics of a backup, with their records, settings and committed offsets.")
-    .examples(&[
-        ("Everything in the latest backup", "vltava restore -b localhost:9092 --from backups"),
-        ("One topic, on a single node",
-            "vltava restore -b localhost:9092 --from backups --topics orders --replication-factor 1"),
-    ])
-    .options(&[
-        ("Backup", &[
-            opt("--from PLACE",
-                "A directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or gs://BUCKET/PREFIX.").required(),
-            opt("--backup NAME", "A name that 'vltava backup --list' shows. The latest by default."),
-            opt("--encryption-keys FILE", "The file of master keys, for a backup that was made with it."),
-            opt("--vault-config FILE",
-                "A file with the settings vault.*, for wrapped master keys. The default is VAULT_ADDR with \
-                 VAULT_TOKEN."),
-        ]),
-        ("Connection", &[
-            opt("--bootstrap-server -b HOST:PORT", "Brokers to write to, separated by commas.").required(),
+pub const RESTORE: Program = Program::new(
+    "vltava restore",
+    "Recreates the topics of a backup, with their records, settings and committed offsets.",
+)
+.examples(&[
+    ("Everything in the latest backup", "vltava restore -b localhost:9092 --from backups"),
+    (
+        "One topic, on a single node",
+        "vltava restore -b localhost:9092 --from backups --topics orders --replication-factor 1",
+    ),
+])
+.options(&[
+    (
+        "Backup",
+        &[
+            opt(
+                "--from PLACE",
+                "Where the backups are: a directory, s3://BUCKET/PREFIX, az://CONTAINER/PREFIX or \
+                 gs://BUCKET/PREFIX.",
+            )
+            .required(),
+            opt(
+                "--backup NAME",
+                "The backup to restore, as 'vltava backup --list' names it. (default: the latest)",
+            ),
+            opt(
+                "--encryption-keys FILE",
+                "The file of master keys, needed if the backup was made with --encryption-keys.",
+            ),
+            opt(
+                "--vault-config FILE",
+                "A file with the vault.* settings, for master keys that Vault has wrapped. \
+                 (default: the variables VAULT_ADDR and VAULT_TOKEN)",
+            ),
+        ],
+    ),
+    (
+        "Connection",
+        &[
+            opt("--bootstrap-server -b HOST:PORT", "Brokers to write to, separated by commas.")
+                .required(),
             CLIENT_FILE_C,
-        ]),
-        ("Topics", &[
-            opt("--topics TOPICS", "A regular expression, or several separated by commas. All by default."),
-            opt("--replication-factor COUNT",
-                "The replicas of each partition. As many as before by default. A topic's min.insync.replicas is \
-                 lowered to it."),
-            opt("--keep-retention",
-                "Do not raise the retention of a topic that would delete restored records at once."),
-            opt("--trust-schemas",
-                "Restore masked topics although the cluster's registry may lack their schemas or tags.").newer(),
-        ]),
-    ])
-    .forms(&[RESTORE_TIERED])
-    .notes("The topics must not exist. Without --topics the cluster's ACLs and quotas are restored too. 'vltava \
-            restore --from-tiered --help' shows how to restore from tiered storage.");
+        ],
+    ),
+    (
+        "Topics",
+        &[
+            opt(
+                "--topics TOPICS",
+                "The topics, as one or more regular expressions separated by commas. (default: all \
+                 topics)",
+            ),
+            opt(
+                "--replication-factor COUNT",
+                "The replication factor of the restored topics. A higher min.insync.replicas is \
+                 lowered to this number. (default: each topic's original replication factor)",
+            ),
+            opt(
+                "--keep-retention",
+                "Keep each topic's original retention. Without this option, the retention is \
+                 raised if it would delete restored records at once.",
+            ),
+            opt(
+                "--trust-schemas",
+                "Restore topics with masked fields even if the cluster's schema registry may lack \
+                 their schemas or tags. The fields may then be visible to everybody.",
+            )
+            .newer(),
+        ],
+    ),
+])
+.forms(&[RESTORE_TIERED])
+.notes(
+    "The topics must not exist yet. Without --topics, the cluster's ACLs and quotas are \
+            restored too. 'vltava restore --from-tiered --help' shows how to restore from tiered \
+            storage.",
+);
 
 pub const RESTORE_TIERED: Program = Program::new("vltava restore",
     "Restores topics from the remote segments of tiered storage alone, with their original offsets.")
     .examples(&[
         ("First create the topics", "vltava restore --from-tiered server.properties -b localhost:9092"),
-        ("Then fill them on each broker in turn: while it is stopped, and as its user",
+        ("Then restore the records on each broker in turn, while it is stopped and as its user",
             "vltava restore --from-tiered server.properties"),
         ("Check the result", "vltava restore --from-tiered server.properties -b localhost:9092 --verify"),
     ])
     .options(&[
         ("Bucket", &[
             opt("--from-tiered FILE",
-                "A server.properties that names the bucket, and for the second step the log directories.").required(),
-            opt("--list", "Only shows the topics of the bucket, their offsets, and any problems with their segments."),
+                "A server.properties that names the bucket. For the second step, which restores \
+                 the records on a broker, it must also name the log directories.").required(),
+            opt("--list",
+                "Only list the topics in the bucket, their offsets, and any problems with their \
+                 segments."),
         ]),
         ("Connection", &[
             opt("--bootstrap-server -b HOST:PORT",
@@ -89,19 +163,27 @@ pub const RESTORE_TIERED: Program = Program::new("vltava restore",
             CLIENT_FILE_C,
         ]),
         ("Topics", &[
-            opt("--topics TOPICS", "A regular expression, or several separated by commas. All by default."),
+            opt("--topics TOPICS",
+                "The topics, as one or more regular expressions separated by commas. (default: all \
+                 topics)"),
             opt("--topic-id ID",
-                "The topic to take, where the bucket has several of one name. It may be given more than once."),
+                "The id of the topic to restore, if the bucket has several topics of the same \
+                 name. May be repeated."),
             opt("--newest-bytes BYTES",
-                "Takes only the newest segments of each partition that fit into this size, and at least one."),
-            opt("--encryption-key NAME", "The master key for the records on the disk, or none. Give it in both steps."),
+                "Restore only the newest segments of each partition that fit into this many bytes, \
+                 and at least one segment."),
+            opt("--encryption-key NAME",
+                "The master key that encrypts the restored records on disk, or 'none' to leave \
+                 them unencrypted. Give this option in both steps."),
             opt("--masked-tags TAGS",
-                "For the first step: the topics' masked.tags, or none. Needed if their schemas have tags.").newer(),
+                "For the first step, which creates the topics: the value of their masked.tags, or \
+                 'none'. Required if their schemas have tags.").newer(),
             opt("--verify",
-                "With --bootstrap-server, after both steps: checks that the cluster serves the restored records."),
+                "With --bootstrap-server, after both steps: check that the cluster serves the \
+                 restored records."),
         ]),
     ])
-    .notes("It changes nothing in the bucket.");
+    .notes("The command changes nothing in the bucket.");
 
 pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
     "Copies topics of another cluster into this one, with the same offsets.")
@@ -120,98 +202,157 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
         ("Actions", &[
             opt("--create", "Create a cluster mirror with the settings of --mirror-config.").one_of("action"),
             opt("--alter",
-                "Set the settings of --mirror-config, and remove those of --delete-config.").one_of("action"),
+                "Change a cluster mirror: apply the settings in --mirror-config, and remove the \
+                 settings named in --delete-config.").one_of("action"),
             opt("--start", "Begin to mirror the source's topics that --topics names.").one_of("action"),
             opt("--stop",
                 "Stop gracefully: wait until all records have arrived, and make the topics writable.").one_of("action"),
             opt("--switch",
                 "Move the writes and the running clients to this cluster, and reverse the link.").one_of("action"),
             opt("--unfence",
-                "Let this cluster take writes and keep its clients, without asking the other one.").one_of("action"),
-            opt("--pause", "Copy nothing for now.").one_of("action"),
+                "Let this cluster accept writes and keep its clients again, without asking the \
+                 other cluster.").one_of("action"),
+            opt("--pause", "Pause the mirroring.").one_of("action"),
             opt("--resume", "Continue after a pause, or cancel a stop that still waits for records.").one_of("action"),
-            opt("--recover", "Try failed partitions again.").one_of("action"),
+            opt("--recover", "Retry the partitions whose mirroring has failed.").one_of("action"),
             opt("--delete", "Delete a cluster mirror whose topics are all stopped.").one_of("action"),
             opt("--list", "List the cluster mirrors.").one_of("action"),
             opt("--describe", "Show settings, and the state and the lag of each partition.").one_of("action"),
         ]),
         ("Mirror", &[
-            opt("--mirror NAME", "The cluster mirror."),
+            opt("--mirror NAME", "The name of the cluster mirror."),
             opt("--mirror-config FILE",
-                "Its properties: bootstrap.servers of the source, and how to log in there. For --switch, those of \
-                 the reversed link, if the source has none yet."),
-            opt("--delete-config KEYS", "Names of settings, separated by commas."),
+                "A file with the mirror's properties: the source's bootstrap.servers, and the \
+                 login at the source. For --switch, the file describes the reversed link, if the \
+                 source has no such link yet."),
+            opt("--delete-config KEYS",
+                "With --alter: the settings to remove, separated by commas."),
         ]),
         ("Topics", &[
             opt("--topics REGEX",
-                "Whole names of topics, with commas between several expressions. Except for --start, the default is \
-                 all topics of the cluster mirror."),
+                "The topics, as regular expressions that match whole names, separated by commas. \
+                 For every action but --start, the default is all topics of the cluster mirror."),
             opt("--exclude REGEX", "Topics to leave out."),
             opt("--replication-factor N",
-                "The replicas of the topics that --start creates. The default is the cluster's."),
+                "The replication factor of the topics that --start creates. (default: the \
+                 cluster's default)"),
             opt("--as NAME", "With --start, for a link with a prefix: mirror one topic under this name."),
             opt("--source-server HOST:PORT",
-                "Where this command reaches the source, for --start and --switch. The default is the mirror's \
-                 bootstrap.servers. Plain names in --topics need no list."),
-            opt("--source-config FILE", "Properties of the client for --source-server."),
-            opt("--source-profile NAME", "The profile of the source, in the place of these two."),
+                "For --start and --switch: the address at which this command reaches the source. \
+                 If --topics has only plain names, the command does not ask the source for its \
+                 list of topics. (default: the mirror's bootstrap.servers)"),
+            opt("--source-config FILE", "A file of client properties for --source-server."),
+            opt("--source-profile NAME",
+                "A profile for the source, instead of --source-server and --source-config."),
         ]),
         ("Switching", &[
-            opt("--execute", "Carry out --switch or --unfence. Without it, they print their plan."),
-            opt("--cancel", "Take back a switch that was interrupted."),
-            opt("--keep-listener NAME", "A listener on which the source sends no client on. May be repeated."),
-            opt("--ignore-user NAME", "A user that only the source needs. May be repeated."),
-            opt("--allow-unchecked", "Switch although a cluster does not show all that the check compares."),
+            opt("--execute",
+                "Carry out --switch or --unfence. Without this option, they only print their \
+                 plan."),
+            opt("--cancel", "Roll back a switch that was interrupted."),
+            opt("--keep-listener NAME",
+                "A listener of the source whose clients are not redirected to this cluster. May be \
+                 repeated."),
+            opt("--ignore-user NAME",
+                "A user that only the source needs, and that the check before the switch ignores. \
+                 May be repeated."),
+            opt("--allow-unchecked",
+                "Switch even if a cluster does not reveal everything that the check before the \
+                 switch compares."),
         ]),
         ("Stopping and recovering", &[
-            opt("--now", "Fail over: stop without the source. Records that have not arrived are lost."),
-            opt("--no-fence", "With --now: let the source go on taking writes, as when this is a copy for a test."),
+            opt("--now",
+                "With --stop: fail over, without waiting for the source. Records that have not \
+                 arrived are lost."),
+            opt("--no-fence",
+                "With --now: do not fence the source, so that it still accepts writes. Use this if \
+                 you made the copy for a test."),
             opt("--timeout SECONDS",
-                "How long --stop waits (120), which then continues; or --switch (30), which is then taken back."),
+                "How many seconds to wait for --stop (default: 120) or --switch (default: 30). \
+                 After the timeout, a stop continues in the cluster, and a switch is rolled back."),
             opt("--truncate",
-                "Let --start and --recover remove records that the source does not have. They stay on the leader's \
-                 disk for a day: --describe says where."),
+                "Let --start and --recover remove records that the source does not have. The \
+                 removed records stay on the leader's disk for a day, and --describe shows where."),
             opt("--dry-run", "Print the records that --recover --truncate would remove, and change nothing."),
         ]),
         ("Output", &[opt("--json", "Print the result as JSON, for programs.")]),
     ])
-    .notes("A cluster mirror is the link to the other cluster, the source. Its topics refuse writes until they are \
-            stopped.\n\
-            Exit codes: 0 done, 1 something is refused or not finished, 2 the command line is invalid, 3 no broker \
-            answers.");
+    .notes("A cluster mirror is a link to another cluster, which is called the source. A mirrored \
+            topic refuses writes until you stop mirroring it.\n\
+            Exit codes: 0 done, 1 something is refused or not finished, 2 the command line is \
+            invalid, 3 no broker answers.");
 
-pub const LINK: Program = Program::new("vltava link",
-    "Says what would go wrong if clients switched from a mirror's source to its destination now.")
-    .examples(&[
-        ("Before a fail-over", "vltava link check -b localhost:9092 --mirror east"),
-        ("With a login at the source",
-            "vltava link check -b localhost:9092 --mirror east --source-config east.properties"),
-    ])
-    .arguments("check", &[
-        ("check", "Compare topics, settings, lag, groups, ACLs, quotas, users, schemas and clocks."),
-    ])
-    .options(&[
-        ("Destination", &[
-            opt("--bootstrap-server -b HOST:PORT", "Brokers of the destination, separated by commas.").required(),
-            opt("--command-config -c FILE", "Properties of the client for the destination and its registry."),
-            opt("--mirror NAME", "The cluster mirror.").required(),
+pub const LINK: Program = Program::new(
+    "vltava link",
+    "Checks what would go wrong if clients switched from a mirror's source to its destination now.",
+)
+.examples(&[
+    ("Before a fail-over", "vltava link check -b localhost:9092 --mirror east"),
+    (
+        "With a login at the source",
+        "vltava link check -b localhost:9092 --mirror east --source-config east.properties",
+    ),
+])
+.arguments(
+    "check",
+    &[("check", "Compare topics, settings, lag, groups, ACLs, quotas, users, schemas and clocks.")],
+)
+.options(&[
+    (
+        "Destination",
+        &[
+            opt(
+                "--bootstrap-server -b HOST:PORT",
+                "Brokers of the destination, separated by commas.",
+            )
+            .required(),
+            opt(
+                "--command-config -c FILE",
+                "A file of client properties for the destination and its schema registry.",
+            ),
+            opt("--mirror NAME", "The name of the cluster mirror.").required(),
             opt("--registry URL", "The schema registry of the destination."),
-        ]),
-        ("Source", &[
-            opt("--source-server HOST:PORT", "Brokers of the source. The default is the mirror's bootstrap.servers."),
-            opt("--source-config FILE", "Properties of the client for the source and its registry."),
-            opt("--source-profile NAME", "The profile of the source, with its registry."),
-            opt("--source-registry URL", "The schema registry of the source. Schemas are compared if both are given."),
-        ]),
-        ("Verdict", &[
-            opt("--ignore-user NAME",
-                "A user that only the source needs, with its ACLs. May be repeated. The user whose password the \
-                 mirror logs in with is ignored anyway."),
-            opt("--allow-unchecked",
-                "Exit with 0 although a cluster does not show its groups, ACLs, users, settings or schemas."),
+        ],
+    ),
+    (
+        "Source",
+        &[
+            opt(
+                "--source-server HOST:PORT",
+                "Brokers of the source. The default is the mirror's bootstrap.servers.",
+            ),
+            opt(
+                "--source-config FILE",
+                "A file of client properties for the source and its schema registry.",
+            ),
+            opt("--source-profile NAME", "A profile for the source and its schema registry."),
+            opt(
+                "--source-registry URL",
+                "The schema registry of the source. Schemas are compared only if both registries \
+                 are given.",
+            ),
+        ],
+    ),
+    (
+        "Verdict",
+        &[
+            opt(
+                "--ignore-user NAME",
+                "Ignore this user and its ACLs, because only the source needs them. May be \
+                 repeated. The user whose password the mirror logs in with is ignored anyway.",
+            ),
+            opt(
+                "--allow-unchecked",
+                "Exit with 0 even if a cluster does not reveal its groups, ACLs, users, settings \
+                 or schemas.",
+            ),
             opt("--json", "Print the result as JSON, for programs."),
-        ]),
-    ])
-    .notes("It asks both clusters, and changes nothing.\n\
-            Exit codes: 0 no obstacle, 1 obstacles, or a part that may have some was not checked, or something \
-            failed, 2 the command line is invalid, 3 a cluster does not answer.");
+        ],
+    ),
+])
+.notes(
+    "The command queries both clusters, and changes nothing.\n\
+            Exit codes: 0 no obstacle, 1 there are obstacles, or a part that may have obstacles \
+            was not checked, or something failed, 2 the command line is invalid, 3 a cluster does \
+            not answer.",
+);

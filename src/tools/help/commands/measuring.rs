@@ -5,25 +5,41 @@ use crate::help::{Opt, Program, Section, opt};
 
 const RECORDS: Opt = opt("--num-records N", "End after N records.").one_of("count");
 
-const SILENCE: Opt = opt("--timeout [MS]", "Give up when no record has come for this long. (default: 10000)");
+const SILENCE: Opt = opt(
+    "--timeout [MS]",
+    "Stop when no record has arrived for this many milliseconds. (default: 10000)",
+);
 
-const FETCHING: Section = ("Fetching", &[
-    opt("--fetch-size BYTES", "Sets max.partition.fetch.bytes. (default: 1048576)"),
-    opt("--socket-buffer-size BYTES", "Sets receive.buffer.bytes."),
-]);
+const FETCHING: Section = (
+    "Fetching",
+    &[
+        opt(
+            "--fetch-size BYTES",
+            "Sets max.partition.fetch.bytes for a consumer, or fetch.max.bytes for a share consumer. \
+         (default: 1048576)",
+        ),
+        opt("--socket-buffer-size BYTES", "Sets receive.buffer.bytes."),
+    ],
+);
 
-const REPORT: Section = ("Report", &[
-    opt("--show-detailed-stats", "Print a row for each interval."),
-    opt("--reporting-interval MS", "The length of that interval. (default: 5000)"),
-    opt("--hide-header", "Leave out the names of the columns."),
-    opt("--date-format PATTERN", "Accepted, and has no effect."),
-    opt("--print-metrics", "Accepted, and has no effect."),
-]);
+const REPORT: Section = (
+    "Report",
+    &[
+        opt("--show-detailed-stats", "Print a row of statistics for each reporting interval."),
+        opt("--reporting-interval MS", "The reporting interval, in milliseconds. (default: 5000)"),
+        opt("--hide-header", "Leave out the names of the columns."),
+        opt("--date-format PATTERN", "Accepted, and has no effect."),
+        opt("--print-metrics", "Accepted, and has no effect."),
+    ],
+);
 
-const OLDER: Section = ("Older names", &[
-    opt("--consumer.config FILE", "Now --command-config."),
-    opt("--messages N", "Now --num-records.").one_of("count"),
-]);
+const OLDER: Section = (
+    "Older names",
+    &[
+        opt("--consumer.config FILE", "The older name of --command-config."),
+        opt("--messages N", "The older name of --num-records.").one_of("count"),
+    ],
+);
 
 pub const PRODUCER_PERF_TEST: Program = Program::new("vltava producer-perf-test",
     "Writes generated records, and reports throughput and latency.")
@@ -39,42 +55,50 @@ pub const PRODUCER_PERF_TEST: Program = Program::new("vltava producer-perf-test"
         ("Connection", &[
             SERVER,
             CLIENT_FILE,
-            opt("--command-property K=V...", "Properties of the producer, which win over the file."),
+            opt("--command-property K=V...",
+                "Producer properties, which override the file of --command-config."),
         ]),
         ("Load", &[
-            opt("--topic NAME", "Where the records go.").required(),
-            opt("--num-records N", "How many are sent.").required(),
-            opt("--throughput N", "Records a second, or -1 for no limit.").required(),
+            opt("--topic NAME", "The topic to produce to.").required(),
+            opt("--num-records N", "The number of records to send.").required(),
+            opt("--throughput N", "The rate in records per second, or -1 for no limit.").required(),
         ]),
         ("Values", &[
-            opt("--record-size BYTES", "Random letters of this length.").one_of("values"),
-            opt("--payload-file FILE", "Lines of this file, picked at random.").one_of("values"),
-            opt("--payload-monotonic", "Numbers that count up.").one_of("values"),
-            opt("--payload-delimiter REGEX", "Split --payload-file here, not at newlines."),
+            opt("--record-size BYTES", "Send values of this many random letters.").one_of("values"),
+            opt("--payload-file FILE",
+                "Send lines of this file as values, picked at random.").one_of("values"),
+            opt("--payload-monotonic", "Send increasing numbers as values.").one_of("values"),
+            opt("--payload-delimiter REGEX",
+                "Split --payload-file at this delimiter instead of at newlines."),
         ]),
         ("Keys", &[
             opt("--key-distribution KIND",
-                "range takes numbers in turn, random picks them, none sends no keys. (default: none)"),
-            opt("--record-key-range N", "How many different keys range and random use.").newer(),
-            opt("--random-seed N", "The same seed gives the same keys and values. (default: 0)"),
+                "How keys are chosen: 'range' uses numbers in turn, 'random' picks numbers at \
+                 random, and 'none' sends no keys. (default: none)"),
+            opt("--record-key-range N",
+                "The number of different keys for the distributions 'range' and 'random'.").newer(),
+            opt("--random-seed N",
+                "The random seed. The same seed gives the same keys and values. (default: 0)"),
         ]),
         ("Transactions; either option switches them on", &[
             opt("--transactional-id ID", "The producer's transactional.id. (default: a random one)"),
-            opt("--transaction-duration-ms MS", "Commit this often. (default: 3000)"),
+            opt("--transaction-duration-ms MS",
+                "The time between two commits, in milliseconds. (default: 3000)"),
         ]),
         ("Report", &[
             opt("--warmup-records N", "Add a summary that leaves out the first N records. (default: 0)"),
-            opt("--reporting-interval MS", "The time between two lines of progress. (default: 5000)"),
+            opt("--reporting-interval MS",
+                "The time between two lines of progress, in milliseconds. (default: 5000)"),
             opt("--print-metrics", "Add the producer's own metrics at the end."),
         ]),
         ("Older names", &[
-            opt("--producer.config FILE", "Now --command-config."),
-            opt("--producer-props K=V...", "Now --command-property."),
+            opt("--producer.config FILE", "The older name of --command-config."),
+            opt("--producer-props K=V...", "The older name of --command-property."),
         ]),
     ]);
 
 pub const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-perf-test",
-    "Reads records as fast as it can, and reports the rate.")
+    "Consumes records as fast as possible, and reports the throughput.")
     .joptsimple()
     .examples(&[
         ("Read a million records",
@@ -89,7 +113,9 @@ pub const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-perf-test"
             opt("--topic NAME", "Read this topic.").one_of("topics"),
             opt("--include REGEX", "Read every topic whose whole name matches.").one_of("topics"),
             opt("--group NAME", "Join this group. (default: perf-consumer- and a random number)"),
-            opt("--from-latest", "Start at the end, not at the oldest record. A committed offset wins."),
+            opt("--from-latest",
+                "If the group has no committed offset, start at the end instead of at the oldest \
+                 record."),
             RECORDS,
             SILENCE,
         ]),
@@ -99,7 +125,7 @@ pub const CONSUMER_PERF_TEST: Program = Program::new("vltava consumer-perf-test"
     ]);
 
 pub const SHARE_CONSUMER_PERF_TEST: Program = Program::new("vltava share-consumer-perf-test",
-    "Reads records through a share group as fast as it can, and reports the rate.")
+    "Consumes records in a share group as fast as possible, and reports the throughput.")
     .joptsimple()
     .examples(&[
         ("One member",
@@ -112,8 +138,8 @@ pub const SHARE_CONSUMER_PERF_TEST: Program = Program::new("vltava share-consume
         CLIENT_CONNECTION,
         ("Load", &[opt("--topic NAME", "Read this topic.").required(), RECORDS, SILENCE]),
         ("Members", &[
-            opt("--group NAME", "Their share group. (default: perf-share-consumer)"),
-            opt("--threads N", "How many read at once. (default: 1)"),
+            opt("--group NAME", "The share group to join. (default: perf-share-consumer)"),
+            opt("--threads N", "The number of members that consume in parallel. (default: 1)"),
             opt("--show-consumer-stats", "Print each member's result too."),
         ]),
         FETCHING,
@@ -135,15 +161,20 @@ pub const E2E_LATENCY: Program = Program::new("vltava e2e-latency",
     .options(&[
         ("Connection", &[SERVER.required(), CLIENT_FILE.written("--command-config [FILE]")]),
         ("Load", &[
-            opt("--topic NAME", "A topic that nobody else writes to. It is created if it is missing.").required(),
+            opt("--topic NAME",
+                "The topic to use, which no other client may write to. It is created if it does \
+                 not exist.").required(),
             opt("--num-records N", "How many round trips are measured.").required(),
-            opt("--producer-acks ACKS", "1 or all.").required(),
+            opt("--producer-acks ACKS", "The producer's acks: 1 or all.").required(),
         ]),
         ("Each record", &[
-            opt("--record-size BYTES", "The length of its value.").required(),
-            opt("--record-key-size [BYTES]", "The length of its key. (default: 0)"),
-            opt("--num-headers [N]", "How many headers it has. (default: 0)"),
-            opt("--record-header-key-size [BYTES]", "The length of a header's name. (default: 0)"),
-            opt("--record-header-size [BYTES]", "The length of a header's value, or -1 for null. (default: 0)"),
+            opt("--record-size BYTES", "The size of each record's value, in bytes.").required(),
+            opt("--record-key-size [BYTES]",
+                "The size of each record's key, in bytes. (default: 0)"),
+            opt("--num-headers [N]", "The number of headers in each record. (default: 0)"),
+            opt("--record-header-key-size [BYTES]",
+                "The size of each header's name, in bytes. (default: 0)"),
+            opt("--record-header-size [BYTES]",
+                "The size of each header's value in bytes, or -1 for null. (default: 0)"),
         ]),
     ]);

@@ -16,7 +16,10 @@ pub const EXPORT: Program = Program::new(
 )
 .examples(&[
     ("Print a cluster", "vltava export -b localhost:9092"),
-    ("Print a secured one", "vltava export -b kafka1:9093 --command-config admin.properties"),
+    (
+        "Print a cluster that requires a login",
+        "vltava export -b kafka1:9093 --command-config admin.properties",
+    ),
 ])
 .options(&[OWN_CONNECTION])
 .notes("Exit codes: 0 all was read, 1 something could not be read, 2 the command line is invalid.");
@@ -56,11 +59,14 @@ pub const TENANTS: Program = Program::new(
     "Shows the disk space and the partitions that each tenant uses, beside its limits.",
 )
 .examples(&[
-    ("What is left", "vltava tenants -b localhost:9092"),
+    ("How close each tenant is to its limits", "vltava tenants -b localhost:9092"),
     ("The figures of each broker", "vltava tenants -b localhost:9092 --json"),
 ])
 .options(&[
     OWN_CONNECTION,
     ("Report", &[opt("--json", "Print each broker's figures as JSON, for programs.")]),
 ])
-.notes("A tenant sees only itself. Exit codes: 0 all brokers have answered, 1 some have not.");
+.notes(
+    "A tenant sees only its own usage. Exit codes: 0 all brokers have answered, 1 some have \
+        not.",
+);

@@ -3,26 +3,46 @@
 use super::shared::CLIENT_CONNECTION;
 use crate::help::{Program, Section, opt};
 
-const FORMAT: Section = ("Output", &[
-    opt("--json",
-        "Print each record as a line of JSON, which 'console-producer --json' reads. Schemas are decoded if a profile \
-         or the formatter property schema.registry.url names a registry."),
-    opt("--formatter-property K=V", "A choice of what is printed: see below. May be repeated."),
-    opt("--formatter-config FILE", "The same choices in a properties file."),
-    opt("--key-deserializer CLASS",
-        "Decode keys as this class of org.apache.kafka.common.serialization would, such as its LongDeserializer. \
-         Give the full name. (default: print the bytes)"),
-    opt("--value-deserializer CLASS", "The same for values."),
-    opt("--formatter CLASS",
-        "Another built-in format: NoOpMessageFormatter, LoggingMessageFormatter, or for internal topics \
-         OffsetsMessageFormatter, GroupMetadataMessageFormatter, TransactionLogMessageFormatter, \
-         ShareGroupMessageFormatter, ShareGroupStateMessageFormatter. (default: DefaultMessageFormatter)"),
-]);
+const FORMAT: Section = (
+    "Output",
+    &[
+        opt(
+            "--json",
+            "Print each record as a line of JSON, which 'console-producer --json' reads. Records with \
+         a schema are decoded if a profile or the formatter property schema.registry.url names a \
+         schema registry.",
+        ),
+        opt(
+            "--formatter-property K=V",
+            "Set a formatter property, such as print.key=true. See the notes below. May be repeated.",
+        ),
+        opt("--formatter-config FILE", "Read formatter properties from this file."),
+        opt(
+            "--key-deserializer CLASS",
+            "Decode keys as this class of org.apache.kafka.common.serialization would, such as its LongDeserializer. \
+         Give the full name. (default: print the bytes)",
+        ),
+        opt(
+            "--value-deserializer CLASS",
+            "Decode values with this class, as --key-deserializer does for keys.",
+        ),
+        opt(
+            "--formatter CLASS",
+            "Use another built-in formatter: NoOpMessageFormatter, LoggingMessageFormatter, or for \
+         internal topics OffsetsMessageFormatter, GroupMetadataMessageFormatter, \
+         TransactionLogMessageFormatter, ShareGroupMessageFormatter, \
+         ShareGroupStateMessageFormatter. (default: DefaultMessageFormatter)",
+        ),
+    ],
+);
 
-const ENDING: Section = ("Ending", &[
-    opt("--max-messages N", "End after N records. (default: run until Ctrl-C)"),
-    opt("--timeout-ms MS", "End when no record has come for this long."),
-]);
+const ENDING: Section = (
+    "Ending",
+    &[
+        opt("--max-messages N", "End after N records. (default: run until Ctrl-C)"),
+        opt("--timeout-ms MS", "Exit when no record has arrived for this many milliseconds."),
+    ],
+);
 
 pub const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
     "Sends each line of standard input to a topic as a record.")
@@ -37,18 +57,25 @@ pub const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
     .options(&[
         CLIENT_CONNECTION,
         ("Input", &[
-            opt("--topic NAME", "Where the records go.").required(),
+            opt("--topic NAME", "The topic to produce to.").required(),
             opt("--json",
-                "Each line is a record as 'console-consumer --json' prints it, such as \
+                "Read each line as a record in the format in which 'console-consumer --json' \
+                 prints it, such as \
                  {\"key\":\"17\",\"value\":\"paid\",\"headers\":[{\"key\":\"by\",\"value\":\"card\"}]}."),
             opt("--keep-timestamps",
-                "With --json: send each line's timestamp, not the present time. Retention counts from it."),
-            opt("--allow-masked", "With --json: also send records that were masked for their reader."),
-            opt("--reader-property K=V", "A choice of how lines are split: see below. May be repeated."),
-            opt("--reader-config FILE", "The same choices in a properties file."),
+                "With --json: send the timestamp in each line instead of the current time. \
+                 Retention counts from that timestamp."),
+            opt("--allow-masked",
+                "With --json: also send records whose fields were masked when they were exported. \
+                 The masked values are written in place of the real data."),
+            opt("--reader-property K=V",
+                "Set a reader property, such as parse.key=true, which says how lines are split. \
+                 See the notes below. May be repeated."),
+            opt("--reader-config FILE", "Read reader properties from this file."),
             opt("--line-reader CLASS",
-                "AvroMessageReader, ProtobufMessageReader or JsonSchemaMessageReader encodes lines of JSON by a \
-                 schema. Any other name means plain lines."),
+                "With AvroMessageReader, ProtobufMessageReader or JsonSchemaMessageReader, each \
+                 line is JSON and is encoded with a schema. With any other name, lines are sent as \
+                 plain text."),
         ]),
         ("Delivery", &[
             opt("--sync", "Wait for each record's acknowledgement before the next is sent."),
@@ -69,10 +96,10 @@ pub const CONSOLE_PRODUCER: Program = Program::new("vltava console-producer",
             opt("--socket-buffer-size BYTES", "Sets send.buffer.bytes."),
         ]),
         ("Older names", &[
-            opt("--producer.config FILE", "Now --command-config."),
-            opt("--producer-property K=V", "Now --command-property."),
-            opt("--property K=V", "Now --reader-property."),
-            opt("--max-partition-memory-bytes BYTES", "Now --batch-size."),
+            opt("--producer.config FILE", "The older name of --command-config."),
+            opt("--producer-property K=V", "The older name of --command-property."),
+            opt("--property K=V", "The older name of --reader-property."),
+            opt("--max-partition-memory-bytes BYTES", "The older name of --batch-size."),
         ]),
     ])
     .notes("With parse.headers=true a line begins with headers, and with parse.key=true a key stands before the \
@@ -103,56 +130,68 @@ pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
             opt("--group NAME",
                 "Join this group, and commit the offsets of printed records. (default: a new group that commits \
                  nothing)"),
-            opt("--from-beginning", "Start at the oldest record, not at the end. A committed offset wins."),
-            opt("--partition N", "Read one partition of --topic, outside any group."),
-            opt("--offset OFFSET", "Where --partition starts: a number, earliest or latest. (default: latest)"),
+            opt("--from-beginning",
+                "If the group has no committed offset, start at the oldest record instead of at \
+                 the end."),
+            opt("--partition N", "Read only this partition of --topic, without joining a group."),
+            opt("--offset OFFSET",
+                "With --partition: the offset to start at, as a number, earliest or latest. \
+                 (default: latest)"),
             opt("--isolation-level LEVEL",
                 "read_committed hides aborted transactions and waits for open ones. (default: read_uncommitted)"),
         ]),
         ("A range", &[
             opt("--last N", "Print the newest N records of all partitions together, and end."),
-            opt("--follow", "With --last or a search: go on with new records."),
+            opt("--follow", "With --last or a search: keep printing new records as they arrive."),
             opt("--since TIME",
-                "Start at an age (90s, 15m, 2h, 7d), a time (2026-03-01, 2026-03-01T08:00, UTC without a zone), or \
-                 milliseconds since 1970."),
+                "Start at this time: an age (90s, 15m, 2h, 7d), a date or time (2026-03-01, \
+                 2026-03-01T08:00), or milliseconds since 1970. A time without a zone is in UTC."),
             opt("--until TIME",
-                "End each partition at its first record from this time on, or at its present end. With \
-                 --exit-at-end: read on to the end, for records that came late."),
+                "Stop reading each partition at its first record at or after this time, or at its \
+                 current end. With --exit-at-end: read on to the end, to find records that arrived \
+                 late."),
             opt("--exit-at-end",
-                "End after the records that exist now. Without another start it begins at the oldest."),
+                "Exit after the records that exist now. Unless another start is given, begin at \
+                 the oldest record."),
         ]),
         ("A search, from the oldest record to the present end", &[
             opt("--key TEXT", "Print the records with exactly this key."),
             opt("--all-partitions",
-                "With --key: search all partitions. Otherwise the others are read only if the partition that Java's \
-                 producers choose has no such record."),
-            opt("--find TEXT", "Print the records with this text in key, value or headers, in upper or lower case."),
+                "With --key: search all partitions. By default, the search reads the partition \
+                 that Kafka's Java producer would choose for the key, and reads the other \
+                 partitions only if it finds no match there."),
+            opt("--find TEXT",
+                "Print the records that contain this text in the key, the value or a header, \
+                 ignoring case."),
             opt("--field PATH=TEXT",
-                "Print the records whose value has this field, such as to.city=Prague. * is a wildcard, and PATH \
-                 alone finds any value. Values are JSON, or have a schema in the registry of the profile."),
+                "Print the records whose value has this field, such as to.city=Prague. * is a \
+                 wildcard, and PATH alone matches any value of the field. Record values must be \
+                 JSON, or have a schema in the profile's schema registry."),
         ]),
         FORMAT,
         ENDING,
         ("Errors and tests", &[
-            opt("--skip-message-on-error", "Go on after a record that cannot be decoded."),
+            opt("--skip-message-on-error", "Skip a record that cannot be decoded, and continue."),
             opt("--enable-systest-events", "Print shutdown_complete at the end."),
         ]),
         ("Older names", &[
-            opt("--consumer.config FILE", "Now --command-config."),
-            opt("--consumer-property K=V", "Now --command-property."),
-            opt("--property K=V", "Now --formatter-property."),
+            opt("--consumer.config FILE", "The older name of --command-config."),
+            opt("--consumer-property K=V", "The older name of --command-property."),
+            opt("--property K=V", "The older name of --formatter-property."),
         ]),
     ])
-    .notes("Only the value is printed, unless these formatter properties are true: print.key, print.headers, \
-            print.timestamp, print.partition, print.offset, print.epoch, print.delivery. print.value=false drops \
-            it. key.separator (a tab) stands between the parts, headers.separator (a comma) between headers, \
-            line.separator after a record, and null.literal for a null. headers.deserializer decodes the values of \
-            headers.\n\
-            avro-console-consumer, protobuf-console-consumer and json-schema-console-consumer take the same \
-            options. They print JSON, by the schemas at the formatter property schema.registry.url.");
+    .notes("Only the value is printed, unless these formatter properties are true: print.key, \
+            print.headers, print.timestamp, print.partition, print.offset, print.epoch, \
+            print.delivery. print.value=false omits the value. key.separator (default: a tab) is \
+            printed between the parts, headers.separator (default: a comma) between headers, \
+            line.separator after each record, and null.literal in place of a null. \
+            headers.deserializer decodes the values of headers.\n\
+            avro-console-consumer, protobuf-console-consumer and json-schema-console-consumer take \
+            the same options. They print JSON, and decode records with the schemas of the registry \
+            that the formatter property schema.registry.url names.");
 
 pub const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-consumer",
-    "Takes records from a share group, prints them, and acknowledges them.")
+    "Consumes records as a member of a share group, prints them, and acknowledges them.")
     .joptsimple()
     .examples(&[
         ("Work on a queue",
@@ -169,17 +208,20 @@ pub const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-c
         ]),
         ("Acknowledging", &[
             opt("--release",
-                "Hand printed records back for another delivery, instead of accepting them.").at_most_one("answer"),
-            opt("--reject", "Mark printed records as failed for good.").at_most_one("answer"),
+                "Release printed records for another delivery, instead of accepting \
+                 them.").at_most_one("answer"),
+            opt("--reject",
+                "Reject printed records, so that they are not delivered \
+                 again.").at_most_one("answer"),
             opt("--reject-message-on-error", "Reject a record that cannot be decoded, and go on."),
         ]),
         FORMAT,
         ENDING,
         ("Tests", &[opt("--enable-systest-events", "Print shutdown_complete at the end.")]),
         ("Older names", &[
-            opt("--consumer-config FILE", "Now --command-config."),
-            opt("--consumer-property K=V", "Now --command-property."),
-            opt("--property K=V", "Now --formatter-property."),
+            opt("--consumer-config FILE", "The older name of --command-config."),
+            opt("--consumer-property K=V", "The older name of --command-property."),
+            opt("--property K=V", "The older name of --formatter-property."),
         ]),
     ])
     .notes("'vltava help console-consumer' lists the formatter properties. print.delivery=true shows how often a \

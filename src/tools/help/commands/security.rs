@@ -3,7 +3,8 @@
 use super::shared::{CLIENT_FILE, CONTROLLER, JSON, SERVER};
 use crate::help::{Program, opt};
 
-pub const ACLS: Program = Program::new("vltava acls", "Grants, denies and lists permissions.")
+pub const ACLS: Program = Program::new("vltava acls",
+    "Adds, removes and lists ACLs, which allow or deny operations.")
     .joptsimple()
     .examples(&[
         ("Let a user write to a topic",
@@ -22,51 +23,62 @@ pub const ACLS: Program = Program::new("vltava acls", "Grants, denies and lists 
             CLIENT_FILE.written("--command-config [FILE]"),
         ]),
         ("Actions", &[
-            opt("--list", "Print the ACLs of the given resources, or all.").one_of("action"),
-            opt("--add", "Store ACLs.").one_of("action"),
+            opt("--list", "Print the ACLs of the given resources, or all ACLs.").one_of("action"),
+            opt("--add", "Add ACLs.").one_of("action"),
             opt("--remove",
-                "Delete ACLs, after a question. Without a principal: all ACLs of the resources.").one_of("action"),
-            opt("--force", "Do not ask before --remove."),
+                "Delete ACLs, after asking for confirmation. Without a principal, delete all ACLs \
+                 of the given resources.").one_of("action"),
+            opt("--force", "With --remove: do not ask for confirmation."),
             JSON,
         ]),
         ("Principals and hosts, each repeatable", &[
             opt("--allow-principal PRINCIPAL",
-                "The one who gets the permission, such as User:alice. User:* is everybody."),
-            opt("--allow-host ADDRESS", "Allow it from this address alone. (default: *)"),
-            opt("--deny-principal PRINCIPAL", "The one who is refused, whatever other ACLs allow."),
-            opt("--deny-host ADDRESS", "Refuse it from this address alone. (default: *)"),
+                "The principal that is allowed the operations, such as User:alice. User:* means \
+                 every user."),
+            opt("--allow-host ADDRESS",
+                "Allow the operations only from this address. (default: *)"),
+            opt("--deny-principal PRINCIPAL",
+                "The principal that is denied the operations, whatever other ACLs allow."),
+            opt("--deny-host ADDRESS", "Deny the operations only from this address. (default: *)"),
             opt("--principal [PRINCIPAL]", "With --list: only the ACLs that name this principal."),
         ]),
         ("Resources, each repeatable; the name * means all", &[
             opt("--topic NAME", "A topic."),
             opt("--group NAME", "A group."),
-            opt("--transactional-id ID", "The transactions of a producer."),
+            opt("--transactional-id ID", "A producer's transactional id."),
             opt("--cluster", "The cluster itself, for administration."),
-            opt("--delegation-token ID", "A token."),
-            opt("--user-principal PRINCIPAL", "A user for whom others create or look up tokens."),
+            opt("--delegation-token ID", "A delegation token."),
+            opt("--user-principal PRINCIPAL",
+                "A user for whom other users create or describe delegation tokens."),
             opt("--resource-pattern-type TYPE",
-                "How names are meant: literal or prefixed. --list and --remove also take any, for both kinds, and \
-                 match, for every ACL that covers the name. (default: literal)"),
+                "How resource names are matched: 'literal' or 'prefixed'. --list and --remove also \
+                 accept 'any', which selects both kinds, and 'match', which selects every ACL that \
+                 applies to the name. (default: literal)"),
         ]),
         ("Permissions", &[
             opt("--operation NAME",
-                "Read, Write, Create, Delete, Describe, Alter, DescribeConfigs, AlterConfigs, ClusterAction, \
-                 IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All. May be repeated. (default: \
-                 All)"),
-            opt("--producer", "Write, Describe and Create on --topic, and the use of --transactional-id."),
+                "The operation: Read, Write, Create, Delete, Describe, Alter, DescribeConfigs, \
+                 AlterConfigs, ClusterAction, IdempotentWrite, CreateTokens, DescribeTokens, \
+                 TwoPhaseCommit or All. May be repeated. (default: All)"),
+            opt("--producer",
+                "The permissions of a producer: Write, Describe and Create on --topic, and the use \
+                 of --transactional-id."),
             opt("--idempotent", "With --producer: IdempotentWrite on the cluster too."),
-            opt("--consumer", "Read and Describe on --topic, and Read on --group."),
+            opt("--consumer",
+                "The permissions of a consumer: Read and Describe on --topic, and Read on \
+                 --group."),
             opt("--preset NAME",
-                "A ready set. On the given resources: DeveloperRead, DeveloperWrite, DeveloperManage, \
-                 ResourceOwner. On the whole cluster: Operator, ClusterAdmin, SecurityAdmin, UserAdmin, \
-                 SystemAdmin."),
+                "A predefined set of permissions. These presets apply to the given resources: \
+                 DeveloperRead, DeveloperWrite, DeveloperManage, ResourceOwner. These apply to the \
+                 whole cluster: Operator, ClusterAdmin, SecurityAdmin, UserAdmin, SystemAdmin."),
             opt("--role NAME",
-                "Work on the members of a role, which --allow-principal names. Other ACLs refer to it as Role:NAME."),
+                "Add, remove or list the members of a role. --allow-principal names the members. \
+                 Other ACLs refer to the role as Role:NAME."),
         ]),
     ]);
 
 pub const DELEGATION_TOKENS: Program = Program::new("vltava delegation-tokens",
-    "Manages tokens with which a job logs in as a user for a limited time.")
+    "Manages delegation tokens, with which a job logs in as a user for a limited time.")
     .joptsimple()
     .examples(&[
         ("A token that lives a day at most",
@@ -82,21 +94,28 @@ pub const DELEGATION_TOKENS: Program = Program::new("vltava delegation-tokens",
             opt("--create",
                 "Issue a token, and print its id and its secret. Needs --max-life-time-period.").one_of("action"),
             opt("--describe", "Print tokens.").one_of("action"),
-            opt("--renew", "Put off a token's expiry. Needs --hmac and --renew-time-period.").one_of("action"),
-            opt("--expire", "End a token. Needs --hmac and --expiry-time-period.").one_of("action"),
+            opt("--renew",
+                "Postpone a token's expiry. Needs --hmac and \
+                 --renew-time-period.").one_of("action"),
+            opt("--expire",
+                "Expire a token. Needs --hmac and --expiry-time-period.").one_of("action"),
         ]),
         ("Token", &[
             opt("--hmac [SECRET]", "The token's secret, as --create has printed it."),
             opt("--owner-principal [PRINCIPAL]",
-                "The user that a new token stands for, such as User:alice; by default you. With --describe: only \
-                 this owner's tokens."),
+                "The user that a new token logs in as, such as User:alice. The default is your own \
+                 user. With --describe: show only this owner's tokens."),
             opt("--renewer-principal [PRINCIPAL]", "Another user who may renew the new token. May be repeated."),
         ]),
         ("Times, counted from now", &[
             opt("--max-life-time-period [MS]",
-                "The limit that no renewal passes. -1 takes delegation.token.max.lifetime.ms."),
-            opt("--renew-time-period [MS]", "The new expiry. -1 takes delegation.token.expiry.time.ms."),
-            opt("--expiry-time-period [MS]", "The time that the token has left. -1 ends it at once."),
+                "The token's maximum lifetime in milliseconds, which no renewal can extend. -1 \
+                 uses delegation.token.max.lifetime.ms."),
+            opt("--renew-time-period [MS]",
+                "With --renew: the milliseconds until the token expires. -1 uses \
+                 delegation.token.expiry.time.ms."),
+            opt("--expiry-time-period [MS]",
+                "With --expire: the milliseconds until the token expires. -1 expires it at once."),
         ]),
     ]);
 
@@ -107,18 +126,20 @@ pub const MASTER_KEYS: Program = Program::new("vltava master-keys",
         ("Whether each key can be used", "vltava master-keys check master.keys"),
     ])
     .arguments("ACTION SUBJECT", &[
-        ("new NAME", "Print a line for the key file, with a new key."),
+        ("new NAME", "Generate a key, and print it as a line for the key file."),
         ("wrap FILE", "Write the keys of FILE to a new file, each wrapped by the newest version of Vault's key."),
         ("check FILE", "Say for each key of FILE whether it can be used."),
     ])
     .options(&[
         ("Vault", &[
             opt("--wrap", "With new: have Vault wrap the key."),
-            opt("--to FILE", "With wrap: the new file."),
+            opt("--to FILE", "With wrap: the file to write the wrapped keys to."),
             opt("--vault-config FILE",
-                "A file with the settings vault.*, such as a node's. Without it, VAULT_ADDR, VAULT_TOKEN, \
-                 VAULT_NAMESPACE and VAULT_CACERT say how to reach Vault."),
+                "A file with the vault.* settings, such as a node's server.properties. Without \
+                 this option, the variables VAULT_ADDR, VAULT_TOKEN, VAULT_NAMESPACE and \
+                 VAULT_CACERT say how to reach Vault."),
         ]),
     ])
-    .notes("It never changes a key file that exists.\n\
-            Exit codes: 0 done, 1 a key cannot be used, or something failed, 2 the command line is invalid.");
+    .notes("The command never changes an existing key file.\n\
+            Exit codes: 0 done, 1 a key cannot be used, or something failed, 2 the command line is \
+            invalid.");

@@ -2,11 +2,17 @@
 
 use crate::help::{Opt, Section, opt};
 
-pub(super) const SERVER: Opt = opt("--bootstrap-server -b HOST:PORT", "Brokers to ask, separated by commas.");
-pub(super) const CONTROLLER: Opt = opt("--bootstrap-controller HOST:PORT", "Controllers to ask instead of brokers.");
-pub(super) const CLIENT_FILE: Opt = opt("--command-config FILE", "Properties of the client, such as TLS and a login.");
+pub(super) const SERVER: Opt =
+    opt("--bootstrap-server -b HOST:PORT", "The brokers to connect to, separated by commas.");
+pub(super) const CONTROLLER: Opt =
+    opt("--bootstrap-controller HOST:PORT", "The controllers to connect to, instead of brokers.");
+pub(super) const CLIENT_FILE: Opt = opt(
+    "--command-config FILE",
+    "A file of client properties, such as the settings for TLS and SASL.",
+);
 pub(super) const CLIENT_FILE_C: Opt = CLIENT_FILE.written("--command-config -c FILE");
-pub(super) const JSON: Opt = opt("--json", "Print the list or the description as one JSON array, for programs.");
+pub(super) const JSON: Opt =
+    opt("--json", "Print the list or the description as one JSON array, for programs.");
 
 pub(super) const CONNECTION: Section = ("Connection", &[SERVER.required(), CLIENT_FILE]);
 
@@ -18,8 +24,14 @@ pub(super) const ANY_CONNECTION: Section =
     ("Connection", &[SERVER.one_of("address"), CONTROLLER.one_of("address"), CLIENT_FILE]);
 
 /// For producers and consumers.
-pub(super) const CLIENT_CONNECTION: Section = ("Connection", &[
-    SERVER.required(),
-    CLIENT_FILE,
-    opt("--command-property K=V", "One such property, which wins over the file. May be repeated."),
-]);
+pub(super) const CLIENT_CONNECTION: Section = (
+    "Connection",
+    &[
+        SERVER.required(),
+        CLIENT_FILE,
+        opt(
+            "--command-property K=V",
+            "A client property, which overrides the file of --command-config. May be repeated.",
+        ),
+    ],
+);

@@ -8,7 +8,7 @@ const LIMIT: Opt = opt("--max-messages N", "End after N records. (default: -1, n
 const EACH: Opt = opt("--verbose", "Print an event for each record too.");
 
 pub const VERIFIABLE_PRODUCER: Program = Program::new("vltava verifiable-producer",
-    "Sends the numbers from 0 up, and prints the fate of each as a line of JSON.")
+    "Sends the numbers from 0 upwards, and prints the result of each send as a line of JSON.")
     .examples(&[
         ("A thousand records",
             "vltava verifiable-producer --bootstrap-server localhost:9092 --topic drill --max-messages 1000"),
@@ -18,18 +18,20 @@ pub const VERIFIABLE_PRODUCER: Program = Program::new("vltava verifiable-produce
     .options(&[
         CONNECTION,
         ("Load", &[
-            opt("--topic NAME", "Where the records go.").required(),
+            opt("--topic NAME", "The topic to produce to.").required(),
             LIMIT,
-            opt("--throughput N", "Records a second. (default: -1, no limit)"),
-            opt("--acks ACKS", "0, 1, or -1 for all replicas in sync. (default: -1)"),
+            opt("--throughput N", "The rate in records per second. (default: -1, no limit)"),
+            opt("--acks ACKS",
+                "The producer's acks: 0, 1, or -1 for all in-sync replicas. (default: -1)"),
         ]),
         ("Each record", &[
-            opt("--value-prefix N", "Send N.0, N.1 and so on, to tell producers apart."),
+            opt("--value-prefix N", "Send the values N.0, N.1 and so on, to tell producers apart."),
             opt("--repeating-keys N", "Take the keys 0 to N-1 in turn. (default: no keys)"),
             opt("--message-create-time MS",
-                "Let timestamps run from this time, in milliseconds since 1970. (default: now)"),
+                "Start the records' timestamps at this time, in milliseconds since 1970. (default: \
+                 now)"),
         ]),
-        ("Older names", &[opt("--producer.config FILE", "Now --command-config.")]),
+        ("Older names", &[opt("--producer.config FILE", "The older name of --command-config.")]),
     ]);
 
 pub const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-consumer",
@@ -47,23 +49,27 @@ pub const VERIFIABLE_CONSUMER: Program = Program::new("vltava verifiable-consume
         ("Reading", &[
             opt("--topic NAME", "Read this topic.").required(),
             opt("--reset-policy POLICY", "Sets auto.offset.reset. (default: earliest)"),
-            opt("--enable-autocommit", "Commit by a timer, not after each fetch."),
+            opt("--enable-autocommit",
+                "Commit offsets automatically at intervals, instead of after each fetch."),
             LIMIT,
             EACH,
         ]),
         ("Membership", &[
             opt("--group-id NAME", "Join this group.").required(),
-            opt("--group-instance-id ID", "Be a static member with this id."),
-            opt("--group-protocol NAME", "classic or consumer. (default: classic)"),
+            opt("--group-instance-id ID", "Join as a static member with this group.instance.id."),
+            opt("--group-protocol NAME",
+                "The rebalance protocol: classic or consumer. (default: classic)"),
             opt("--assignment-strategy CLASS",
-                "For classic: RangeAssignor, the default, RoundRobinAssignor, StickyAssignor or \
-                 CooperativeStickyAssignor, of \
-                 org.apache.kafka.clients.consumer."),
-            opt("--group-remote-assignor NAME", "For consumer: the broker's assignor, such as uniform or range."),
-            opt("--session-timeout MS", "For classic: sets session.timeout.ms."),
-            opt("--close-timeout MS", "How long leaving the group may take. (default: 30000)"),
+                "For the classic protocol: the assignor, a class of \
+                 org.apache.kafka.clients.consumer. Choose RangeAssignor (the default), \
+                 RoundRobinAssignor, StickyAssignor or CooperativeStickyAssignor."),
+            opt("--group-remote-assignor NAME",
+                "For the consumer protocol: the broker's assignor, such as uniform or range."),
+            opt("--session-timeout MS", "For the classic protocol: sets session.timeout.ms."),
+            opt("--close-timeout MS",
+                "How many milliseconds leaving the group may take. (default: 30000)"),
         ]),
-        ("Older names", &[opt("--consumer.config FILE", "Now --command-config.")]),
+        ("Older names", &[opt("--consumer.config FILE", "The older name of --command-config.")]),
     ]);
 
 pub const VERIFIABLE_SHARE_CONSUMER: Program = Program::new("vltava verifiable-share-consumer",
@@ -81,22 +87,25 @@ pub const VERIFIABLE_SHARE_CONSUMER: Program = Program::new("vltava verifiable-s
         ("Reading", &[
             opt("--topic NAME", "Read this topic.").required(),
             opt("--group-id NAME", "Join this share group.").required(),
-            opt("--offset-reset-strategy START", "First set the group's share.auto.offset.reset, such as earliest."),
+            opt("--offset-reset-strategy START",
+                "Before joining, set the group's share.auto.offset.reset to this value, such as \
+                 earliest."),
             LIMIT,
             EACH,
         ]),
         ("Acknowledging", &[
             opt("--acknowledgement-mode MODE",
-                "auto sends acknowledgements with the next fetch; sync and async commit them separately. (default: \
-                 auto)"),
+                "How acknowledgements are sent: 'auto' sends them with the next fetch, and 'sync' \
+                 and 'async' commit them separately. (default: auto)"),
             opt("--ack-pattern LIST",
-                "Answers to give in turn, separated by commas: accept, release, reject, renew. (default: accept \
-                 all)").newer(),
+                "The acknowledgement types to use in turn, separated by commas: accept, release, \
+                 reject, renew. (default: accept all)").newer(),
         ]),
     ]);
 
 pub const CLIENT_COMPATIBILITY_TEST: Program = Program::new("vltava client-compatibility-test",
-    "Tries basic requests, and fails unless a cluster supports exactly the expected ones.")
+    "Sends basic requests, and fails unless the cluster supports exactly the features that you \
+     expect.")
     .examples(&[
         ("A single node",
             "vltava client-compatibility-test --bootstrap-server localhost:9092 --topic probe --num-cluster-nodes 1 \
@@ -122,7 +131,7 @@ pub const CLIENT_COMPATIBILITY_TEST: Program = Program::new("vltava client-compa
             opt("--num-cluster-nodes N", "The cluster has N brokers.").required(),
             opt("--create-topics-supported BOOL",
                 "A topic can be created. The trial leaves 'newtopic' behind.").required(),
-            opt("--describe-acls-supported BOOL", "ACLs can be asked for.").required(),
+            opt("--describe-acls-supported BOOL", "ACLs can be described.").required(),
             opt("--describe-configs-supported BOOL", "A broker's settings can be read.").required(),
             opt("--idempotent-producer-supported BOOL", "A producer can be idempotent.").required(),
         ]),
