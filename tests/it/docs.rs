@@ -92,9 +92,9 @@ fn files_and_modules_in_the_documentation_exist() {
             let is_module = name.contains("::")
                 && name.chars().all(|c| c.is_ascii_lowercase() || "_:".contains(c))
                 && !name.starts_with("vltava::");
-            // README's first command leaves this folder in the checkout.
-            let is_data = name.starts_with("vltava-data/");
-            if is_module || (is_path(name) && !is_data) {
+            // Commands fill these folders, so what they hold depends on what has run before.
+            let is_generated = name.starts_with("vltava-data/") || name.starts_with("target/");
+            if is_module || (is_path(name) && !is_generated) {
                 checked += 1;
                 if !(if is_module { is_item(name) } else { exists(name) }) {
                     complaints.push(format!("{page}:{number}: there is no {name}"));
