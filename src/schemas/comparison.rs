@@ -107,7 +107,7 @@ impl Comparison {
     }
 
     /// Charges the work budget for the look-up of a name.
-    pub(super) fn spend_on(&mut self, name: &str) {
+    pub(super) fn spend_on_name(&mut self, name: &str) {
         self.spend(1 + name.len() / 32);
     }
 
@@ -182,15 +182,17 @@ impl Comparison {
         // Each entry has a pair's remaining reasons, and the length of the path that leads to the
         // pair.
         let mut stack = vec![(self.states[0].reasons.iter(), 0)];
-        while let Some((reasons, length)) = stack.last_mut() {
-            path.truncate(*length);
+        while let Some((reasons, path_length)) = stack.last_mut() {
+            path.truncate(*path_length);
+            if findings.len() == FINDINGS_MAX {
+                break;
+            }
             match reasons.next() {
-                _ if findings.len() == FINDINGS_MAX => break,
                 None => {
                     stack.pop();
                 }
-                Some(Reason::Own(Finding { kind, path: last, detail })) => {
-                    let path = [short(&path), last].concat();
+                Some(Reason::Own(Finding { kind, path: path_in_pair, detail })) => {
+                    let path = [short(&path), path_in_pair].concat();
                     findings.push(Finding { kind, path, detail: detail.clone() });
                 }
                 Some(Reason::Inner(step, number)) => {

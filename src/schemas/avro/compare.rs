@@ -66,8 +66,7 @@ impl Rules<'_> {
 
     /// Checks that the reader's union, which has `branches`, can read the type `writer`, or each of
     /// its branches if it is a union too. A named type is compared only with the branches that have
-    /// its name, and an unnamed type with all unnamed branches. `run.spend_on` charges the look-up
-    /// of a name to the comparison's work budget.
+    /// its name, and an unnamed type with all unnamed branches.
     fn union(&self, branches: &[Id], writer: Id, run: &mut Comparison) {
         // The reader's branches by their simple names and their aliases. Unnamed ones are under
         // `None`.
@@ -76,23 +75,23 @@ impl Rules<'_> {
             let name = self.readers[*branch].name.as_ref();
             let aliases = name.iter().flat_map(|name| &name.aliases).map(|alias| Some(&**alias));
             for key in aliases.chain([name.map(|name| split_name(&name.full).1)]) {
-                run.spend_on(key.unwrap_or_default());
+                run.spend_on_name(key.unwrap_or_default());
                 by_name.entry(key).or_default().push(*branch);
             }
         }
 
         // A writer type that is no union counts as a union with one branch.
-        let (written, is_union) = match &self.writers[writer].kind {
+        let (writer_branches, is_union) = match &self.writers[writer].kind {
             Kind::Union(ids) => (ids.as_slice(), true),
             _ => (std::slice::from_ref(&writer), false),
         };
-        for (position, id) in written.iter().enumerate() {
+        for (position, id) in writer_branches.iter().enumerate() {
             let writer = &self.writers[*id];
-            run.spend_on(writer.label());
-            let full = writer.name.as_ref().map(|name| name.full.as_str());
+            run.spend_on_name(writer.label());
+            let full_name = writer.name.as_ref().map(|name| name.full.as_str());
             // The simple name finds a branch of that name, and the full name a branch with that
             // alias.
-            let keys = [full.map(|full| split_name(full).1), full];
+            let keys = [full_name.map(|full_name| split_name(full_name).1), full_name];
             let candidates = keys.iter().filter_map(|key| by_name.get(key)).flatten();
             if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
                 continue;
@@ -132,7 +131,7 @@ fn can_read(reader: Primitive, writer: Primitive) -> bool {
 /// name as an alias.
 fn check_names(reader: &Type, writer: &Type, run: &mut Comparison) {
     let (Some(reader), Some(writer)) = (&reader.name, &writer.name) else { return };
-    run.spend_on(&reader.full);
+    run.spend_on_name(&reader.full);
     run.spend((1 + reader.aliases.len()) * (1 + writer.full.len() / 32));
     if split_name(&reader.full).1 != split_name(&writer.full).1
         && !reader.aliases.contains(&writer.full)
@@ -146,7 +145,7 @@ fn check_names(reader: &Type, writer: &Type, run: &mut Comparison) {
 fn check_fields(reader: &Record, writer: &Record, run: &mut Comparison) {
     for (position, field) in reader.fields.iter().enumerate() {
         let aliases = field.aliases.iter().filter(|alias| **alias != field.name);
-        let names = aliases.chain([&field.name]).inspect(|name| run.spend_on(name));
+        let names = aliases.chain([&field.name]).inspect(|name| run.spend_on_name(name));
         let written: Vec<_> = names.filter_map(|name| writer.field(name)).collect();
         let kind = match written[..] {
             [] if field.default.is_some() => continue,
@@ -166,7 +165,8 @@ fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
     if reader.default.is_some() {
         return;
     }
-    let symbols = writer.symbols.iter().map(String::as_str).inspect(|symbol| run.spend_on(symbol));
+    let symbols =
+        writer.symbols.iter().map(String::as_str).inspect(|symbol| run.spend_on_name(symbol));
     let mut missing: Vec<_> =
         symbols.filter(|name| !reader.positions.contains_key(*name)).collect();
     if !missing.is_empty() {

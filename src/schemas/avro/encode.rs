@@ -23,7 +23,8 @@ pub(super) fn encode(
 ) -> Result<(), SchemaError> {
     let start = out.len();
     let budget = Budget::for_payload(usize::MAX);
-    let mut encoder = Encoder { types: &schema.types, rounded, out, budget, is_default: false };
+    let mut encoder =
+        Encoder { types: &schema.types, rounded, out, budget, is_in_schema_default: false };
     encoder.value(schema.root, value, 0)?;
     if schema.is_bare_bytes() {
         // Remove the length, as Confluent's serializers do.
@@ -42,7 +43,7 @@ struct Encoder<'a> {
     /// The work budget, which also pays for union branches that were tried in vain.
     budget: Budget,
     /// Whether the value is a default, which has no union wrappers and may have fields that its record lacks.
-    is_default: bool,
+    is_in_schema_default: bool,
 }
 
 fn expected(value_type: &Type, value: &Value) -> Mismatch {
@@ -170,7 +171,7 @@ impl Encoder<'_> {
         size: Option<usize>,
     ) -> Result<Vec<u8>, Mismatch> {
         if let Some(logical) = value_type.logical
-            && !self.is_default
+            && !self.is_in_schema_default
             && let Some(bytes) =
                 logical.read_bytes(value, size, self.rounded).map_err(Mismatch::new)?
         {
@@ -188,11 +189,10 @@ impl Encoder<'_> {
         values: &Map<String, Value>,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        // Refuse unknown keys first, unless the value is a field's default from the schema itself
-        // (`is_default`), where they are ignored.
+        // Refuse unknown keys first. They are ignored only in a default from the schema itself.
         for key in values.keys() {
             self.spend(8 + key.len())?;
-            if !self.is_default && record.field(key).is_none() {
+            if !self.is_in_schema_default && record.field(key).is_none() {
                 return Err(Mismatch::new(format!("the schema has no field \"{}\"", short(key))));
             }
         }
@@ -217,9 +217,9 @@ impl Encoder<'_> {
             )));
         };
         self.spend(default.size())?;
-        let outer = std::mem::replace(&mut self.is_default, true);
+        let outer = std::mem::replace(&mut self.is_in_schema_default, true);
         let result = self.value(field.id, &default.clone().into_value(), depth);
-        self.is_default = outer;
+        self.is_in_schema_default = outer;
         result.map_err(|error| error.within(&field.name))
     }
 
@@ -228,28 +228,34 @@ impl Encoder<'_> {
     /// turn.
     fn union(&mut self, branches: &[Id], value: &Value, depth: usize) -> Result<(), Mismatch> {
         let types = self.types;
-        // An object with one key is a wrapper if that key names a branch. A field's default from
-        // the schema (`is_default`) never has a wrapper.
-        let wrapper = value.as_object().filter(|wrapper| wrapper.len() == 1 && !self.is_default);
-        let wrapped = wrapper.and_then(|wrapper| wrapper.iter().next());
+        // An object with one key is a wrapper if that key names a branch. A default from the schema
+        // never has a wrapper.
+        let only_entry = match value {
+            Value::Object(entries) if entries.len() == 1 && !self.is_in_schema_default => {
+                entries.iter().next()
+            }
+            _ => None,
+        };
         // Charge the work budget for going through the branches and comparing their names.
-        self.spend(branches.len() * (2 + wrapped.map_or(0, |(label, _)| label.len() / 32)))?;
-        let wrapped = wrapped.and_then(|(label, inner)| {
-            let named = branches.iter().position(|id| types[*id].label() == label)?;
-            Some((named, inner))
+        self.spend(branches.len() * (2 + only_entry.map_or(0, |(label, _)| label.len() / 32)))?;
+        let wrapped_attempt = only_entry.and_then(|(label, inner)| {
+            let position = branches.iter().position(|id| types[*id].label() == label)?;
+            Some((position, inner))
         });
 
         // Float branches are tried last: a float would round a number that a later branch keeps
         // exactly. A default keeps the schema's order.
         let (floats, others): (Vec<_>, Vec<_>) = (0..branches.len()).partition(|&position| {
-            !self.is_default && types[branches[position]].is(Primitive::Float)
+            !self.is_in_schema_default && types[branches[position]].is(Primitive::Float)
         });
-        let bare = others.into_iter().chain(floats).map(|position| (position, value));
+        let unwrapped_attempts = others.into_iter().chain(floats).map(|position| (position, value));
 
         // Encode each attempt straight into the output, and take it back if it fails.
         let start = self.out.len();
         let mut likeliest_error = None::<Mismatch>;
-        for (attempt, (position, value)) in wrapped.into_iter().chain(bare).enumerate() {
+        for (attempt, (position, value)) in
+            wrapped_attempt.into_iter().chain(unwrapped_attempts).enumerate()
+        {
             write_zigzag(position as i64, self.out);
             let Err(error) = self.value(branches[position], value, depth) else { return Ok(()) };
             self.out.truncate(start);
@@ -261,8 +267,10 @@ impl Encoder<'_> {
             // Keep the error of the branch that the user most likely meant: the only one besides
             // null, the one that the wrapper names, or one that failed only further inside the
             // value.
-            let is_only = branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
-            let is_meant = is_only || (attempt == 0 && wrapped.is_some()) || error.depth() > 0;
+            let is_only_non_null =
+                branches.len() == 2 && types[branches[1 - position]].is(Primitive::Null);
+            let is_named_by_wrapper = attempt == 0 && wrapped_attempt.is_some();
+            let is_meant = is_only_non_null || is_named_by_wrapper || error.depth() > 0;
             if is_meant && likeliest_error.is_none() {
                 likeliest_error = Some(error);
             }

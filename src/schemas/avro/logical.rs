@@ -34,6 +34,18 @@ pub(crate) enum Logical {
     Other,
 }
 
+/// Encodes `number` as a big-endian two's complement: sign-extended to `size` bytes, or as short as
+/// possible if no size is given.
+fn twos_complement(number: i128, size: Option<usize>) -> Vec<u8> {
+    // The shortest form drops those of the 16 bytes that only repeat the sign, but keeps a sign
+    // bit.
+    let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
+    let length = size.unwrap_or(16 - (sign_bits as usize - 1) / 8);
+    let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];
+    bytes.extend(&number.to_be_bytes()[16 - length.min(16)..]);
+    bytes
+}
+
 impl Logical {
     /// Parses the `logicalType` of the schema `json`, whose stored type is `kind`. As in Avro, a
     /// logical type that is unknown or does not match the stored type is ignored, which gives
@@ -166,8 +178,8 @@ impl Logical {
 
         // JSON parsing may have rounded a number with many digits to one with few. Refuse it rather
         // than store another amount than the user wrote.
-        let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
-        if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
+        let was_rounded = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
+        if value.is_f64() && (was_rounded || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
             return Err(format!(
                 "a decimal of more than {NUMBER_DIGITS_MAX} digits may have been rounded: put it in quotes"
             ));
@@ -179,14 +191,7 @@ impl Logical {
                 format!("the decimal may have {precision} digits, {scale} of them after the point")
             })?;
 
-        // Two's complement, big-endian: as short as possible, or sign-extended to the fixed size.
-        // The shortest form drops those of the `i128`'s 16 bytes that only repeat the sign, but
-        // keeps one sign bit.
-        let sign_bits = if number < 0 { number.leading_ones() } else { number.leading_zeros() };
-        let length = size.unwrap_or(16 - (sign_bits as usize - 1) / 8);
-        let mut bytes = vec![if number < 0 { 0xff } else { 0 }; length.saturating_sub(16)];
-        bytes.extend(&number.to_be_bytes()[16 - length.min(16)..]);
-        Ok(Some(bytes))
+        Ok(Some(twos_complement(number, size)))
     }
 }
 

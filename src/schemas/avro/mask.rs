@@ -36,7 +36,7 @@ struct Member {
     /// The bytes that replace the value, if the field is hidden.
     blank: Option<Box<[u8]>>,
     /// The tag whose pseudonyms replace it instead.
-    pseudonym: Option<usize>,
+    pseudonym_tag: Option<usize>,
 }
 
 pub(crate) struct AvroPlan {
@@ -106,21 +106,20 @@ impl AvroSchema {
     /// approved fields, `approval`, leaves out. A `Place` is the id of a record type and the index
     /// of a field in it. `work` limits the effort.
     ///
-    /// Some tags are configured to give pseudonyms and not blanks. `without` has one set for each
-    /// such tag: the fields that would still be hidden if the reader could see that tag. A field
-    /// that is missing from a set is hidden by that tag alone, and gets pseudonyms if its type
-    /// allows that.
+    /// Some tags give pseudonyms and not blanks. For each such tag, `hidden_without_tag` has the
+    /// fields that the other tags hide. A hidden field that is missing there is hidden by that tag
+    /// alone, and gets its pseudonyms if its type allows that.
     pub(crate) fn plan(
         &self,
         hidden: &HashSet<Place>,
-        without: &[&HashSet<Place>],
+        hidden_without_tag: &[&HashSet<Place>],
         approval: &Approval,
         work: &mut Work,
     ) -> Result<AvroPlan, SchemaError> {
         let mut compiler = Compiler {
             schema: self,
             hidden,
-            without,
+            hidden_without_tag,
             work,
             states: Numbered::new(Vec::new()),
             bytes: 0,
@@ -236,11 +235,12 @@ impl AvroSchema {
     }
 }
 
-/// Compiles the steps of an [`AvroPlan`]. [`AvroSchema::plan`] explains `hidden` and `without`.
+/// Compiles the steps of an [`AvroPlan`]. [`AvroSchema::plan`] explains `hidden` and
+/// `hidden_without_tag`.
 struct Compiler<'a> {
     schema: &'a AvroSchema,
     hidden: &'a HashSet<Place>,
-    without: &'a [&'a HashSet<Place>],
+    hidden_without_tag: &'a [&'a HashSet<Place>],
     work: &'a mut Work,
     /// The type and the approval of each step. One type needs several steps if it is used in fields
     /// of which different parts are approved.
@@ -299,17 +299,18 @@ impl Compiler<'_> {
         // Keep an estimate of the plan's memory.
         self.bytes += 64 + size_of::<Member>() + blank.len();
 
-        // `without` has, for each tag with pseudonyms, the fields that stay hidden without that
-        // tag. The field gets the pseudonyms of the first tag without which it would be shown.
-        let pseudonym = self.without.iter().position(|hidden| !hidden.contains(&place));
+        // If a single tag hides the field, and that tag has pseudonyms, the field gets them. Only
+        // the tags with pseudonyms have an entry in `hidden_without_tag`.
+        let pseudonym_tag =
+            self.hidden_without_tag.iter().position(|hidden| !hidden.contains(&place));
         let may_be_hashed =
-            pseudonym.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);
+            pseudonym_tag.is_some() && is_hidden && is_approved && self.schema.can_be_hashed(id);
         // A hidden value is replaced as a whole, so approvals within it do not matter.
         let inner_approval = if is_hidden { Approval::All } else { approval };
         Ok(Member {
             id: self.states.number((id, inner_approval)),
             blank: is_hidden.then(|| blank.into()),
-            pseudonym: if may_be_hashed { pseudonym } else { None },
+            pseudonym_tag: if may_be_hashed { pseudonym_tag } else { None },
         })
     }
 }
@@ -349,23 +350,23 @@ impl AvroPlan {
         let values_left = 16 * payload.len() + 1_024;
         let mut run = Run {
             steps: &self.steps,
-            rest: payload,
-            pending: payload,
+            unread: payload,
+            uncopied: payload,
             out,
             values_left,
             has_lost: false,
         };
-        // The last step stands for the whole value.
-        // With `true`, what is read is also copied, apart from the hidden fields.
+        // The last step stands for the whole value. `true` says that the value is shown: what is
+        // read is also copied, apart from the hidden fields.
         run.value::<true>(self.steps.len() - 1, 0)?;
 
         // Bytes left over show that another schema wrote the record. Avro's data have no field
         // names, so a hidden value may then lie in any field that was copied.
-        if !run.rest.is_empty() {
+        if !run.unread.is_empty() {
             return Err("it is longer than its schema says");
         }
         // Copy the bytes after the last hidden field.
-        run.flush();
+        run.copy_read_bytes();
         Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: run.has_lost })
     }
 }
@@ -374,9 +375,9 @@ impl AvroPlan {
 struct Run<'a, 'o> {
     steps: &'a [Step],
     /// The payload from the first byte that is not read yet.
-    rest: &'a [u8],
+    unread: &'a [u8],
     /// The payload from the first byte that is neither copied nor skipped.
-    pending: &'a [u8],
+    uncopied: &'a [u8],
     out: Output<'o>,
     /// How many more values may be read. A few bytes can announce a billion empty values.
     values_left: usize,
@@ -386,9 +387,9 @@ struct Run<'a, 'o> {
 
 impl Run<'_, '_> {
     /// Copies the bytes that were read since the last copy or hidden value.
-    fn flush(&mut self) {
-        self.out.bytes.extend_from_slice(&self.pending[..self.pending.len() - self.rest.len()]);
-        self.pending = self.rest;
+    fn copy_read_bytes(&mut self) {
+        self.out.bytes.extend_from_slice(&self.uncopied[..self.uncopied.len() - self.unread.len()]);
+        self.uncopied = self.unread;
     }
 
     /// Reads over a value. Unless it is `SHOWN` it lies in a hidden field, and nothing is written.
@@ -417,16 +418,15 @@ impl Run<'_, '_> {
             }
             Step::Record(members) => members.iter().try_for_each(|member| match &member.blank {
                 Some(blank) if SHOWN => {
-                    if let Some(tag) = member.pseudonym {
+                    if let Some(tag) = member.pseudonym_tag {
                         return self.hash(member.id, tag);
                     }
                     // Copy up to the field, skip its bytes, and write the blank in their place.
-                    // `rest` is the input not yet read, and `pending` the input not yet copied.
                     self.has_lost = true;
-                    self.flush();
+                    self.copy_read_bytes();
                     self.value::<false>(member.id, depth)?;
-                    self.pending = self.rest;
-                    self.out.put_blank(blank)
+                    self.uncopied = self.unread;
+                    self.out.put_replacement(blank)
                 }
                 _ => self.value::<SHOWN>(member.id, depth),
             }),
@@ -455,7 +455,7 @@ impl Run<'_, '_> {
 
         // Copy all input that has been read so far. So the branch indexes and block counts that the
         // outer calls of this function have read reach the output unchanged.
-        self.flush();
+        self.copy_read_bytes();
         match &self.steps[id] {
             Step::Union(branches) => {
                 let index = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
@@ -474,24 +474,23 @@ impl Run<'_, '_> {
             Step::Bytes => {
                 let length = usize::try_from(self.number()?).map_err(|_| CUT_OFF)?;
                 let text =
-                    self.out.pseudonyms[tag].text(self.rest.split_off(..length).ok_or(CUT_OFF)?);
+                    self.out.pseudonyms[tag].text(self.unread.split_off(..length).ok_or(CUT_OFF)?);
                 write_zigzag(text.len() as i64, self.out.bytes);
-                // `put_blank` appends any replacement, and fails if the output grows too much.
-                self.out.put_blank(&text)?;
+                self.out.put_replacement(&text)?;
             }
             // Of these only null can occur, which has no bytes: see `can_be_hashed`.
             Step::Fixed(_) | Step::Map(_) | Step::Record(_) => {}
         }
 
         // The original value must not be copied, so let the next copy start after it.
-        self.pending = self.rest;
+        self.uncopied = self.unread;
         Ok(())
     }
 
     /// Reads the number of elements in the next block. The block's size in bytes is left out: it would be wrong, and
     /// tell the length of hidden values.
     fn block<const SHOWN: bool>(&mut self) -> Result<i64, Misfit> {
-        let before = self.rest;
+        let before = self.unread;
         let count = self.number()?;
         if count >= 0 {
             return Ok(count);
@@ -500,23 +499,23 @@ impl Run<'_, '_> {
         self.number()?;
         if SHOWN {
             // Copy up to the block's header, and write a header without the size in its place.
-            let after = std::mem::replace(&mut self.rest, before);
-            self.flush();
+            let after = std::mem::replace(&mut self.unread, before);
+            self.copy_read_bytes();
             write_zigzag(count, self.out.bytes);
-            self.rest = after;
-            self.pending = after;
+            self.unread = after;
+            self.uncopied = after;
         }
         Ok(count)
     }
 
     #[inline]
     fn number(&mut self) -> Result<i64, Misfit> {
-        read_zigzag(&mut self.rest).ok_or(CUT_OFF)
+        read_zigzag(&mut self.unread).ok_or(CUT_OFF)
     }
 
     #[inline]
     fn skip(&mut self, length: usize) -> Result<(), Misfit> {
-        self.rest = self.rest.get(length..).ok_or(CUT_OFF)?;
+        self.unread = self.unread.get(length..).ok_or(CUT_OFF)?;
         Ok(())
     }
 

@@ -130,14 +130,15 @@ impl Parser {
         let name = required(json, owner, "name", "a string", Json::as_str)?;
         self.check_name(name)?;
 
-        // The order may be absent, or present but no string. The default, ascending, is stored as
-        // `None`.
-        let order = json.get("order").map(|order| order.as_str().map(str::to_ascii_lowercase));
-        let order = match order.as_ref().map(Option::as_deref) {
-            None | Some(Some("ascending")) => None,
-            Some(Some("descending")) => Some("descending"),
-            Some(Some("ignore")) => Some("ignore"),
-            _ => return Err(needs(owner, "order", "ascending, descending or ignore")),
+        // The default order, ascending, is stored as `None`.
+        let order = match json.get("order") {
+            None => None,
+            Some(order) => match order.as_str().map(str::to_ascii_lowercase).as_deref() {
+                Some("ascending") => None,
+                Some("descending") => Some("descending"),
+                Some("ignore") => Some("ignore"),
+                _ => return Err(needs(owner, "order", "ascending, descending or ignore")),
+            },
         };
 
         let mut default = json.get("default").cloned();

@@ -24,7 +24,8 @@ impl AvroSchema {
         // The budget counts values and levels. Past a first limit, optional parts are left out, so
         // that a recursive type ends. Past a second limit, the sample is given up.
         let has_optional_parts = budget.spend(depth)?;
-        let inner = |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
+        let write_nested =
+            |id: &Id, out: &mut Vec<u8>| self.write_sample(*id, depth + 1, budget, out);
 
         // Each arm writes the start of the value, and gives the number of zero bytes that complete
         // it.
@@ -45,29 +46,30 @@ impl AvroSchema {
             (Kind::Fixed(size), _) if *size > FIXED_BYTES_MAX => return None,
             (Kind::Fixed(size), _) => *size,
             (Kind::Record(record), _) => {
-                return record.fields.iter().try_for_each(|field| inner(&field.id, out));
+                return record.fields.iter().try_for_each(|field| write_nested(&field.id, out));
             }
             (Kind::Union(branches), _) => {
                 // Choose null once optional parts are left out, and otherwise another branch. Only
                 // an index below 64 fits into the one byte that is written.
+                let wants_null = !has_optional_parts;
                 let index = branches
                     .iter()
                     .take(64)
-                    .position(|id| self.types[*id].is(Primitive::Null) != has_optional_parts)
+                    .position(|id| self.types[*id].is(Primitive::Null) == wants_null)
                     .unwrap_or(0);
                 out.push(2 * index as u8);
-                return inner(branches.get(index)?, out);
+                return write_nested(branches.get(index)?, out);
             }
             (Kind::Array(item), _) if has_optional_parts => {
                 // A block of one element, and then the empty block that ends the list.
                 out.push(2);
-                inner(item, out)?;
+                write_nested(item, out)?;
                 1
             }
             (Kind::Map(value), _) if has_optional_parts => {
                 // A block of one entry, whose key has the length 3.
                 out.extend(b"\x02\x06key");
-                inner(value, out)?;
+                write_nested(value, out)?;
                 1
             }
             // One zero byte is `false`, 0, an empty text, list or map, or an enum's first symbol.

@@ -61,9 +61,8 @@ impl AvroSchema {
             }
             _ => Ok(Shape::Scalar(scalar(avro_type))),
         })?;
-        // Note what the schema says the stored value stands for, if `walk` asks for such meanings
-        // and the column's type does not tell it already.
-        Ok(walk.meant(meaning(avro_type), stored))
+        // Attach what the stored value stands for, such as a date, unless its type tells that.
+        Ok(walk.with_meaning(meaning(avro_type), stored))
     }
 
     /// Decodes a whole payload to a cell of the given `shape`.
@@ -138,8 +137,8 @@ impl<'a> Decoder<'a> {
     fn cell(&mut self, id: Id, shape: &Shape) -> Result<Cell<'a>, Mismatch> {
         self.budget.spend(64)?;
         let avro_type = &self.types[id];
-        // For an array or a map: the elements that remain in the current block.
-        let mut left = 0;
+        // Avro writes the elements of an array or a map in blocks, each with its count.
+        let mut left_in_block = 0;
         match (&avro_type.kind, shape) {
             // A column of JSON takes any type, as a text.
             (_, Shape::Json) => {
@@ -149,14 +148,14 @@ impl<'a> Decoder<'a> {
             (Kind::Union(branches), _) => self.branch(branches, shape),
             (Kind::Array(id), Shape::List(element)) => {
                 let mut items = Vec::new();
-                while self.has_next(&mut left)? {
+                while self.has_next(&mut left_in_block)? {
                     items.push(self.cell(*id, element)?);
                 }
                 Ok(Cell::Items(items))
             }
             (Kind::Map(id), Shape::Map(_, value)) => {
                 let mut entries = Vec::new();
-                while self.has_next(&mut left)? {
+                while self.has_next(&mut left_in_block)? {
                     self.budget.spend(128)?;
                     entries.push([self.checked_text()?, self.cell(*id, value)?]);
                 }
@@ -195,8 +194,9 @@ impl<'a> Decoder<'a> {
 
     /// Decodes the next value of a primitive, an enum or a fixed type.
     fn scalar_cell(&mut self, avro_type: &'a Type) -> Result<Cell<'a>, Mismatch> {
-        // The second part is the type of the column, which reflects the logical type.
-        Ok(match (&avro_type.kind, scalar(avro_type)) {
+        // The type of the column reflects the logical type.
+        let column_type = scalar(avro_type);
+        Ok(match (&avro_type.kind, column_type) {
             (Kind::Primitive(Primitive::Null), _) => Cell::Null,
             (Kind::Primitive(Primitive::String), _) => self.checked_text()?,
             (Kind::Primitive(Primitive::Int | Primitive::Long), _) => {
@@ -210,7 +210,8 @@ impl<'a> Decoder<'a> {
             (Kind::Fixed(_), Scalar::String) => Cell::text(show_guid(&self.chunk()?)),
             (_, Scalar::Boolean) => {
                 // A cell holds a boolean as 0 or 1.
-                Cell::Long((self.primitive(Primitive::Boolean, None)? == true).into())
+                let is_true = self.primitive(Primitive::Boolean, None)? == true;
+                Cell::Long(is_true.into())
             }
             (_, Scalar::Float) => Cell::Double(f32::from_le_bytes(self.chunk()?).into()),
             (_, Scalar::Double) => Cell::Double(f64::from_le_bytes(self.chunk()?)),

@@ -118,15 +118,16 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
     let cells = (old.len() + 1).saturating_mul(width);
     // A table with a row for each old line and a column for each new one. A cell has the number of
     // common lines from these two positions on. The table stays empty if it would be too large.
-    let mut common = vec![0_u32; if cells <= CELLS_MAX { cells } else { 0 }];
-    let rows = if common.is_empty() { 0 } else { old.len() };
+    let mut common_counts = vec![0_u32; if cells <= CELLS_MAX { cells } else { 0 }];
+    let has_table = !common_counts.is_empty();
+    let rows = if has_table { old.len() } else { 0 };
     for row in (0..rows).rev() {
         for column in (0..new.len()).rev() {
             let cell = row * width + column;
-            common[cell] = if without_comma(old[row]) == without_comma(new[column]) {
-                common[cell + width + 1] + 1
+            common_counts[cell] = if without_comma(old[row]) == without_comma(new[column]) {
+                common_counts[cell + width + 1] + 1
             } else {
-                common[cell + width].max(common[cell + 1])
+                common_counts[cell + width].max(common_counts[cell + 1])
             };
         }
     }
@@ -146,7 +147,9 @@ fn compare(old: &[&str], new: &[&str]) -> Vec<(Change, String)> {
                 (Change::Kept, new_line)
             }
             // Skipping the new line leaves more common lines than skipping the old one.
-            (Some(_), Some(new_line)) if rows > 0 && common[cell + 1] > common[cell + width] => {
+            (Some(_), Some(new_line))
+                if has_table && common_counts[cell + 1] > common_counts[cell + width] =>
+            {
                 (Change::Added, new_line)
             }
             (Some(old_line), _) => (Change::Removed, old_line),

@@ -296,7 +296,7 @@ impl<S: Source> Catalog<S> {
     ) -> Result<Vec<(String, String)>, Refusal> {
         let mut references = Vec::new();
         let mut seen = HashSet::new();
-        let mut bytes = 0;
+        let mut total_bytes = 0;
         let mut steps = fetch_steps(described, described["subject"].as_str().unwrap_or(subject));
         while let Some(step) = steps.pop() {
             match step {
@@ -307,8 +307,8 @@ impl<S: Source> Catalog<S> {
                         Refusal { message, ..refusal }
                     })?;
                     let text = text_of(&referred)?;
-                    bytes += text.len();
-                    if seen.len() > REFERENCES_MAX || bytes > REFERENCED_BYTES_MAX {
+                    total_bytes += text.len();
+                    if seen.len() > REFERENCES_MAX || total_bytes > REFERENCED_BYTES_MAX {
                         return Err(Refusal::invalid("the schema has too many references"));
                     }
 

@@ -53,10 +53,10 @@ impl Readers {
         (topic, part): (&str, Part),
         id: SchemaId,
     ) -> Result<(), Refusal> {
-        let outcome =
+        let without_reader =
             |reader: &Result<_, Refusal>| reader.as_ref().map(drop).map_err(Refusal::clone);
         if let Some(reader) = self.get((topic, part), id) {
-            return outcome(reader);
+            return without_reader(reader);
         }
 
         let fetching = async {
@@ -71,7 +71,8 @@ impl Readers {
             message: format!("the schema {}: {refusal}", id_text(id)),
             ..refusal
         });
-        outcome(self.0.entry(topic.to_owned()).or_default().entry((part, id)).or_insert(fetched))
+        let topic_readers = self.0.entry(topic.to_owned()).or_default();
+        without_reader(topic_readers.entry((part, id)).or_insert(fetched))
     }
 
     fn get(&self, (topic, part): (&str, Part), id: SchemaId) -> Option<&Result<Reader, Refusal>> {

@@ -106,8 +106,9 @@ impl<S: Source> Catalog<S> {
         choice: &Choice,
         message: Option<&str>,
     ) -> Result<Writer, Refusal> {
-        // A subject that is named after the record is known only once the schema is parsed, so it
-        // is an error here. Any other subject tells the registry in which context to look up ids.
+        // The subject tells the registry in which context to look up ids. If the subject is named
+        // after the record, it is not known before the schema is parsed: `early_subject` is then an
+        // error, which matters only if a version of the subject must be fetched.
         let early_subject = naming.subject(topic, part, None);
         let context = early_subject.as_deref().unwrap_or_default();
 

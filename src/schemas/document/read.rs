@@ -160,8 +160,8 @@ impl Reader<'_> {
         let mut text = String::new();
         loop {
             // Copy up to the next quote, backslash or control character.
-            let plain = self.rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '));
-            let (plain, rest) = self.rest.split_at(plain.unwrap_or(self.rest.len()));
+            let end = self.rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '));
+            let (plain, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             text.push_str(plain);
             self.rest = rest;
 
@@ -170,7 +170,7 @@ impl Reader<'_> {
             } else if self.rest.starts_with("\\u") {
                 self.unicode_escapes(&mut text)?;
             } else if self.take("\\") {
-                // Consume the letter of the escape, and append the character at the same position.
+                // Consume the escape's letter. The second list has the character for each letter.
                 let letters = ["\"", "\\", "/", "b", "f", "n", "r", "t"];
                 let index = letters
                     .iter()

@@ -97,7 +97,7 @@ impl Judge<'_> {
                 true
             }
             (Kind::Const(reader), Kind::Const(writer)) => {
-                self.run.spend_on(reader);
+                self.run.spend_on_name(reader);
                 if reader != writer {
                     self.refuse("ENUM_ARRAY_CHANGED", "/const");
                 }
@@ -118,7 +118,7 @@ impl Judge<'_> {
             // These are `$ref`s to documents that are not loaded, so only their URIs can be
             // compared.
             (Kind::Foreign { uri: reader, .. }, Kind::Foreign { uri: writer, .. }) => {
-                self.run.spend_on(reader);
+                self.run.spend_on_name(reader);
                 reader == writer
             }
             _ => false,
@@ -133,7 +133,7 @@ impl Judge<'_> {
     /// Checks that the reader's `enum` has all of the writer's values.
     fn values(&mut self, reader: &HashSet<String>, writer: &HashSet<String>) {
         for value in writer.iter().chain(reader) {
-            self.run.spend_on(value);
+            self.run.spend_on_name(value);
         }
         if let Some(lost) = writer.difference(reader).min() {
             let kind =
@@ -150,7 +150,7 @@ impl Judge<'_> {
             (Rules::String { pattern: reader }, Rules::String { pattern: writer }) => {
                 let reader = reader.map(|id| self.reader.patterns.source(id));
                 let writer = writer.map(|id| self.writer.patterns.source(id));
-                self.run.spend_on(reader.unwrap_or_default());
+                self.run.spend_on_name(reader.unwrap_or_default());
                 if reader.is_some() && reader != writer {
                     self.refuse(
                         if writer.is_some() { "PATTERN_CHANGED" } else { "PATTERN_ADDED" },
@@ -160,11 +160,11 @@ impl Judge<'_> {
             }
             (
                 Rules::Number { is_integer, multiple_of },
-                Rules::Number { is_integer: writes_integers, multiple_of: written },
+                Rules::Number { is_integer: writes_integers, multiple_of: writer_divisor },
             ) => {
                 if let Some(kind) = multiple_of
                     .as_ref()
-                    .and_then(|divisor| multiple_of_change(divisor, written.as_ref()))
+                    .and_then(|divisor| multiple_of_change(divisor, writer_divisor.as_ref()))
                 {
                     self.refuse(kind, "/multipleOf");
                 }
@@ -177,24 +177,31 @@ impl Judge<'_> {
             _ => return false,
         }
 
-        // The writer must have each of the reader's limits, and none of them may be wider.
-        // `beyond` is the wider direction: greater for a maximum, and less for a minimum. `added`
-        // and `tightened` are kinds of findings, such as `MAX_LENGTH_ADDED`.
+        self.check_limits(reader, writer);
+        true
+    }
+
+    /// Checks that the writer has each of the reader's limits, such as `maxLength`, and that none
+    /// of them is wider.
+    fn check_limits(&mut self, reader: &Typed, writer: &Typed) {
         for limit in &reader.limits {
             let bound = limit.bound;
-            let kind =
-                match writer.limits.iter().find(|written| written.bound.keyword == bound.keyword) {
-                    None => bound.added,
-                    Some(written)
-                        if compare_numbers(&written.value, &limit.value) == bound.beyond() =>
-                    {
-                        bound.tightened
-                    }
-                    Some(_) => continue,
-                };
+            let writer_divisor = writer
+                .limits
+                .iter()
+                .find(|writer_divisor| writer_divisor.bound.keyword == bound.keyword);
+            let kind = match writer_divisor {
+                None => bound.added,
+                Some(writer_divisor)
+                    if compare_numbers(&writer_divisor.value, &limit.value)
+                        == bound.wider_direction() =>
+                {
+                    bound.tightened
+                }
+                Some(_) => continue,
+            };
             self.refuse(kind, &format!("/{}", bound.keyword));
         }
-        true
     }
 
     /// Compares two nodes with `allOf`, `anyOf` or `oneOf`: which of these keywords they use (their
@@ -225,15 +232,14 @@ impl Judge<'_> {
         } else if readers.len() < writers.len() && writer != Criterion::All {
             self.refuse("SUM_TYPE_NARROWED", "");
         }
-        // `pair_off` counts how many of the writer's branches can each get a compatible branch of
-        // the reader for itself. No branch of the shorter list may be left over.
-        if self.pair_off(&readers, &writers) < readers.len().min(writers.len()) {
+        // Each branch of the shorter list needs a compatible branch of the other list for itself.
+        if self.count_matched_branches(&readers, &writers) < readers.len().min(writers.len()) {
             self.refuse("COMBINED_TYPE_SUBSCHEMAS_CHANGED", "");
         }
     }
 
     /// The size of a maximum matching of the writer's branches to distinct compatible branches of the reader.
-    fn pair_off(&mut self, readers: &[Branch], writers: &[Branch]) -> usize {
+    fn count_matched_branches(&mut self, readers: &[Branch], writers: &[Branch]) -> usize {
         let by_digest: HashMap<_, _> =
             readers.iter().zip(0..).map(|(reader, position)| (reader.digest, position)).collect();
 
@@ -270,38 +276,40 @@ impl Judge<'_> {
             return;
         }
         let (free, mut taken): (Vec<usize>, Vec<usize>) =
-            (0..readers.len()).partition(|position| partners[*position].is_none());
+            (0..readers.len()).partition(|writer_index| partners[*writer_index].is_none());
         // The queue holds the writer's branches that look for a partner, each with the reader's
         // branch that it would give up for a new one. For each reader's branch that may be given
         // up, `claimants` has the queue entry that would then take it.
-        let mut waiting = VecDeque::from([(start, None)]);
+        let mut queue = VecDeque::from([(start, None)]);
         let mut claimants: HashMap<usize, (usize, Option<usize>)> = HashMap::new();
-        while let Some((position, given_up)) = waiting.pop_front()
+        while let Some((writer_index, given_up)) = queue.pop_front()
             && !free.is_empty()
             && self.run.spend(1)
         {
-            let writer = writers[position].id;
-            if let Some(fit) = self.first_fit(free.iter().map(|free| (readers[*free].id, writer))) {
+            let writer = writers[writer_index].id;
+            if let Some(free_index) =
+                self.first_fit(free.iter().map(|free| (readers[*free].id, writer)))
+            {
                 // Take the free branch, and pass each branch that is given up along the path.
-                partners[free[fit]] = Some(position);
+                partners[free[free_index]] = Some(writer_index);
                 let mut given_up = given_up;
-                while let Some(place) = given_up {
-                    let (next, further) = claimants[&place];
-                    partners[place] = Some(next);
-                    given_up = further;
+                while let Some(reader_index) = given_up {
+                    let (claimant, claimants_old_branch) = claimants[&reader_index];
+                    partners[reader_index] = Some(claimant);
+                    given_up = claimants_old_branch;
                 }
                 return;
             }
 
             // No free branch fits. For each taken branch that fits, queue its present partner to
             // look for another. The branch leaves `taken`, so that it is claimed only once.
-            taken.retain(|place| {
-                let fits = self.run.fits(self.pair(readers[*place].id, writer));
-                if let Some(partner) = partners[*place]
+            taken.retain(|reader_index| {
+                let fits = self.run.fits(self.pair(readers[*reader_index].id, writer));
+                if let Some(partner) = partners[*reader_index]
                     && fits
                 {
-                    claimants.insert(*place, (position, given_up));
-                    waiting.push_back((partner, Some(*place)));
+                    claimants.insert(*reader_index, (writer_index, given_up));
+                    queue.push_back((partner, Some(*reader_index)));
                 }
                 !fits
             });

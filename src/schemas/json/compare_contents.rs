@@ -89,11 +89,11 @@ impl Judge<'_> {
 
     /// Compares two objects: their shared, added and removed properties, their dependencies, and
     /// their rules for additional properties. An added property is one that only the reader names.
-    /// `refuse` records an incompatibility, `require` demands that two nested schemas are
-    /// compatible, and `spend_on` charges the comparison's work budget.
+    /// `refuse` records an incompatibility, and `require` demands that two nested schemas are
+    /// compatible.
     pub(super) fn objects(&mut self, reader: &Object, writer: &Object) {
         for (name, id) in &reader.properties {
-            self.run.spend_on(name);
+            self.run.spend_on_name(name);
             let is_required = reader.required.contains(name);
             let Some(written) = writer.properties.get(name) else {
                 self.property_added(name, *id, is_required, writer);
@@ -108,7 +108,7 @@ impl Judge<'_> {
         }
 
         for (name, written) in &writer.properties {
-            self.run.spend_on(name);
+            self.run.spend_on_name(name);
             if !reader.properties.contains_key(name) {
                 self.property_removed(name, *written, reader);
             }
@@ -178,7 +178,7 @@ impl Judge<'_> {
             // This loop only charges the work budget for the names that are compared below.
             let names = needed.iter().chain(written.into_iter().flatten()).chain([name]);
             for name in names {
-                self.run.spend_on(name);
+                self.run.spend_on_name(name);
             }
             let kind = match written {
                 None => "DEPENDENCY_ARRAY_ADDED",
@@ -191,7 +191,7 @@ impl Judge<'_> {
 
         // "If this property is present, the object must match that schema."
         for (name, id) in &reader.dependent_schemas {
-            self.run.spend_on(name);
+            self.run.spend_on_name(name);
             match writer.dependent_schemas.get(name) {
                 None => self.refuse("DEPENDENCY_SCHEMA_ADDED", &path(name)),
                 Some(written) => _ = self.require(*id, *written, || path(name)),
@@ -239,38 +239,36 @@ impl Judge<'_> {
         // An item is "added" if only the reader has it, and "removed" if only the writer has it.
         let [readers, writers] =
             [reader, writer].map(|array| array.tuple.as_deref().unwrap_or_default());
-        let models = (model(self.reader, reader.rest), model(self.writer, writer.rest));
+        let reader_model = model(self.reader, reader.rest);
+        let writer_model = model(self.writer, writer.rest);
         for position in 0..readers.len().max(writers.len()) {
             self.run.spend(1);
             let path = || format!("/items/{position}");
-            let kind =
-                match (readers.get(position).copied(), writers.get(position).copied(), &models) {
-                    (Some(id), Some(written), _) => {
-                        self.require(id, written, path);
-                        continue;
-                    }
-                    (Some(id), None, (_, Model::Open))
-                        if !matches!(self.reader.kind(id), Kind::Any) =>
-                    {
+            let kind = match (readers.get(position).copied(), writers.get(position).copied()) {
+                (Some(id), Some(written)) => {
+                    self.require(id, written, path);
+                    continue;
+                }
+                (Some(id), None) => match writer_model {
+                    Model::Open if !matches!(self.reader.kind(id), Kind::Any) => {
                         "ITEM_ADDED_TO_OPEN_CONTENT_MODEL"
                     }
-                    (Some(id), None, (_, Model::Partial(written)))
-                        if !self.require(id, *written, path) =>
-                    {
+                    Model::Partial(written) if !self.require(id, written, path) => {
                         "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
                     }
-                    (None, Some(written), (Model::Partial(id), _))
-                        if !self.require(*id, written, path) =>
-                    {
+                    _ => continue,
+                },
+                (None, Some(written)) => match reader_model {
+                    Model::Partial(id) if !self.require(id, written, path) => {
                         "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
                     }
-                    (None, Some(written), (Model::Closed, _))
-                        if !matches!(self.writer.kind(written), Kind::Never) =>
-                    {
+                    Model::Closed if !matches!(self.writer.kind(written), Kind::Never) => {
                         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"
                     }
                     _ => continue,
-                };
+                },
+                (None, None) => continue,
+            };
             self.refuse(kind, &path());
         }
 

@@ -23,7 +23,7 @@ struct Walk<'a> {
     plan: &'a JsonPlan,
     paths: &'a Paths,
     /// Whether the properties that tags hide are listed, and not only those that `paths` matches.
-    counts_tags: bool,
+    lists_tagged_fields: bool,
     guesses: &'a BTreeSet<&'a str>,
     /// The places from the root down to the current one, to detect recursion.
     ancestors: Vec<Key>,
@@ -43,11 +43,11 @@ impl JsonPlan {
         work: &mut Work,
     ) -> Result<Listing, SchemaError> {
         let paths = only.unwrap_or(&self.matchers.paths);
-        let counts_tags = only.is_none();
+        let lists_tagged_fields = only.is_none();
         let mut walk = Walk {
             plan: self,
             paths,
-            counts_tags,
+            lists_tagged_fields,
             guesses,
             ancestors: Vec::new(),
             visits: HashMap::new(),
@@ -79,20 +79,20 @@ impl Walk<'_> {
     /// * `invalid`: the values that break their schema once they are masked.
     ///
     /// `key` has the plan's state for this position, which says what to do with a value there, and
-    /// how far the configured paths have matched. Unless `counts_tags` is set, only what these
-    /// paths hide is listed as hidden, and not what the tags in the schemas hide.
+    /// how far the configured paths have matched. Unless `lists_tagged_fields` is set, only what
+    /// these paths hide is listed as hidden, and not what the tags in the schemas hide.
     fn value(&mut self, key: &Key, path: &str, is_required: bool) -> Result<(), SchemaError> {
         let state = &self.plan.states[key.state];
         if state.is_hidden {
-            if self.counts_tags {
+            if self.lists_tagged_fields {
                 self.list_as_hidden(key.state, path, is_required);
             }
             return Ok(());
         }
 
-        // Masking leaves out the properties that the schema does not describe, by name, by pattern
-        // (`naming`) or all at once (`names_all`). If it describes none, the object arrives empty.
-        let allows_other_names = state.names_all || !state.naming.is_empty();
+        // Masking leaves out the properties that the schema does not describe by name, by pattern
+        // or all at once. If the schema describes none, the object arrives empty.
+        let allows_other_names = state.describes_all_names || !state.describing_patterns.is_empty();
         let may_be_object = key.state != UNDESCRIBED && state.kinds & OBJECT != 0;
         if may_be_object && state.properties.is_empty() && !allows_other_names {
             self.listing.emptied.insert(path.to_owned());
@@ -113,8 +113,9 @@ impl Walk<'_> {
         *visits += 1;
         self.ancestors.push(key.clone());
 
-        // `hiding` has the patterns of `patternProperties` whose schemas have a hidden tag.
-        if self.counts_tags && !state.hiding.is_empty() {
+        // A pattern of `patternProperties` whose schema has a hidden tag hides the names it
+        // matches.
+        if self.lists_tagged_fields && !state.hiding_patterns.is_empty() {
             self.listing.tagged.insert(format!("{path}.(names that match a pattern)"));
         }
         let items = Key { state: state.items, matcher: key.matcher.clone() };

@@ -309,7 +309,8 @@ impl<'a> Loader<'a> {
         for name in demanded.iter().flatten() {
             if !names.contains(name) {
                 names.push(*name);
-                branches.push(self.typed(json, name, true)?);
+                let is_demanded = true;
+                branches.push(self.typed(json, name, is_demanded)?);
             }
         }
         // A list of types is an `anyOf`, even if it has only one.
@@ -319,16 +320,31 @@ impl<'a> Loader<'a> {
             parts.extend(branches);
         }
 
-        // `minLength` implies a string, for example. In the modern drafts `format` implies nothing.
-        // `TYPES` has each type's keywords in all drafts, and those that the modern drafts add.
+        self.implied_types(json, &names, parts)
+    }
+
+    /// Adds to `parts` a node for each type that is not among the `demanded` ones, but whose
+    /// keywords `json` uses: `minLength` implies a string, for example.
+    fn implied_types(
+        &mut self,
+        json: &'a Json,
+        demanded: &[&str],
+        parts: &mut Vec<Branch>,
+    ) -> Loaded<()> {
         let is_modern = self.draft == Draft::Modern;
-        for (name, keywords, modern) in &TYPES {
-            let modern: &[&str] = if is_modern { modern } else { &[] };
-            let mut keywords =
-                keywords.iter().filter(|key| !(is_modern && **key == "format")).chain(modern);
-            let is_done = names.contains(name) || (*name == "number" && names.contains(&"integer"));
-            if !is_done && keywords.any(|key| json.get(key).is_some()) {
-                parts.push(self.typed(json, name, false)?);
+        for (name, common_keywords, modern_keywords) in &TYPES {
+            // In the modern drafts `format` implies nothing.
+            let common_keywords =
+                common_keywords.iter().filter(|key| !(is_modern && **key == "format"));
+            let modern_keywords: &[&str] = if is_modern { modern_keywords } else { &[] };
+            let mut keywords = common_keywords.chain(modern_keywords);
+
+            // The node of a demanded integer has taken the keywords of numbers already.
+            let has_node =
+                demanded.contains(name) || (*name == "number" && demanded.contains(&"integer"));
+            if !has_node && keywords.any(|key| json.get(key).is_some()) {
+                let is_demanded = false;
+                parts.push(self.typed(json, name, is_demanded)?);
             }
         }
         Ok(())
@@ -384,13 +400,12 @@ impl<'a> Loader<'a> {
             }
 
             // In draft 4 `exclusiveMaximum` is a boolean that modifies `maximum`, which was loaded
-            // before it. The same holds for the minimum. `beyond` tells a maximum from a minimum.
+            // before it. The same holds for the minimum.
             if is_exclusive && self.draft == Draft::Four {
                 let is_set = self.get(json, key, "true or false in draft 4", Json::as_bool)?;
-                if let Some(limit) = limits
-                    .iter_mut()
-                    .find(|limit: &&mut Limit| limit.bound.beyond() == bound.beyond())
-                {
+                if let Some(limit) = limits.iter_mut().find(|limit: &&mut Limit| {
+                    limit.bound.wider_direction() == bound.wider_direction()
+                }) {
                     limit.is_exclusive = is_set == Some(true);
                 }
                 continue;
@@ -401,9 +416,9 @@ impl<'a> Loader<'a> {
                     !is_count || number.as_f64().is_some_and(|number| number.fract() == 0.0)
                 })
             };
-            let value = self
-                .get(json, key, if is_count { "an integer" } else { "a number" }, read)?
-                .or((key == "minContains").then(|| 1.into()));
+            let expected = if is_count { "an integer" } else { "a number" };
+            let default = (key == "minContains").then(|| 1.into());
+            let value = self.get(json, key, expected, read)?.or(default);
             limits.extend(value.map(|value| Limit { bound, value, is_exclusive }));
         }
         Ok(limits)
@@ -459,7 +474,8 @@ impl<'a> Loader<'a> {
             // Schemas in use have put the `$id` of an object among its properties, and Confluent's
             // registry allows it. Such an entry has a text in place of a schema, and is skipped.
             let id_keyword = if self.draft == Draft::Four { "id" } else { "$id" };
-            if name != id_keyword || schema.as_str().is_none() {
+            let is_misplaced_id = name == id_keyword && schema.as_str().is_some();
+            if !is_misplaced_id {
                 object.properties.insert(name.clone(), self.schema(schema, name)?);
             }
         }

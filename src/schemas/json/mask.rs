@@ -49,13 +49,13 @@ pub(super) struct State {
     pub(super) needs_items: bool,
     /// The properties, by the length of their names and then by name.
     pub(super) properties: Vec<Property>,
-    /// The state of the other properties. They are kept if `names_all` is set or a pattern in
-    /// `naming` matches them, unless a pattern in `hiding` does.
+    /// The state of the other properties. They are kept if `describes_all_names` is set or a
+    /// pattern in `describing_patterns` matches them, unless a pattern in `hiding_patterns` does.
     pub(super) rest: usize,
     /// Whether the schema describes all other properties.
-    pub(super) names_all: bool,
-    pub(super) naming: Vec<PatternId>,
-    pub(super) hiding: Vec<PatternId>,
+    pub(super) describes_all_names: bool,
+    pub(super) describing_patterns: Vec<PatternId>,
+    pub(super) hiding_patterns: Vec<PatternId>,
 }
 
 pub(super) struct Property {
@@ -71,7 +71,7 @@ pub(crate) struct JsonPlan {
     pub(super) has_tags: bool,
     pub(super) matchers: Arc<Matchers>,
     /// For each tag with pseudonyms, the paths of all other tags.
-    pub(super) without: Vec<Arc<Matchers>>,
+    pub(super) matchers_without_tag: Vec<Arc<Matchers>>,
     pub(crate) bytes: usize,
 }
 
@@ -113,14 +113,14 @@ impl JsonPlan {
 
         // A tag on the root schema hides the whole value. Only properties are hidden by a path.
         let root = &self.states[self.root];
-        let is_on_path = false;
-        if let Some(tag) = run.pseudonym_tag(root, is_on_path)
+        let matches_tagged_path = false;
+        if let Some(tag) = run.pseudonym_tag(root, matches_tagged_path)
             && root.is_hidden
         {
             run.write_pseudonym(tag, root)?;
         } else if root.is_hidden {
             run.skip_value(0)?;
-            run.out.put_blank(&root.blank)?;
+            run.out.put_replacement(&root.blank)?;
         } else {
             run.value(self.root, 0)?;
         }
@@ -202,12 +202,12 @@ impl<'a> Run<'a, '_> {
     }
 
     /// Returns the tag whose pseudonym replaces the next value, which is hidden. That is the first
-    /// tag without which the value would be shown. `is_on_path` says that a path hides it, and then
-    /// no path of another tag may match. Objects and arrays get no pseudonym.
-    fn pseudonym_tag(&mut self, state: &State, is_on_path: bool) -> Option<usize> {
+    /// tag without which the value would be shown. `matches_tagged_path` says that a path hides it,
+    /// and then no path of another tag may match. Objects and arrays get no pseudonym.
+    fn pseudonym_tag(&mut self, state: &State, matches_tagged_path: bool) -> Option<usize> {
         let is_only_cause = |tag: &usize| {
-            let paths = &self.plan.without[*tag].paths;
-            !is_on_path || !paths.advance(&mut paths.start().to_vec(), &self.scratch.path)
+            let paths = &self.plan.matchers_without_tag[*tag].paths;
+            !matches_tagged_path || !paths.advance(&mut paths.start().to_vec(), &self.scratch.path)
         };
         let tag = state.pseudonyms.iter().copied().find(is_only_cause)?;
         if matches!(self.peek(), Some(b'{' | b'[')) { None } else { Some(tag) }
@@ -225,12 +225,12 @@ impl<'a> Run<'a, '_> {
             };
             self.out.bytes.push(b'"');
             self.out.bytes.extend(hashed.ok_or(NOT_JSON)?);
-            self.out.put_blank(b"\"")
+            self.out.put_replacement(b"\"")
         } else if let Some(number) = str::from_utf8(value).ok().and_then(|text| text.parse().ok()) {
             write!(self.out.bytes, "{}", pseudonyms.number(number)).map_err(|_| NOT_JSON)
         } else {
             self.outcome.has_lost |= value != b"null";
-            self.out.put_blank(if value == b"null" { value } else { &state.blank })
+            self.out.put_replacement(if value == b"null" { value } else { &state.blank })
         }
     }
 
@@ -261,7 +261,8 @@ impl<'a> Run<'a, '_> {
         // A value of the wrong kind is refused: a string in place of an object may be that object,
         // encoded twice, with all its hidden properties. Null holds no data, and always passes.
         let is_null = first == b'n';
-        if state.kinds & kind == 0 && !is_null {
+        let is_allowed_kind = state.kinds & kind != 0;
+        if !is_allowed_kind && !is_null {
             return Err("a value has another type than its schema");
         }
 
@@ -302,10 +303,10 @@ impl<'a> Run<'a, '_> {
     fn item(&mut self, array: &State, depth: usize) -> Result<(), Misfit> {
         let item_state = &self.plan.states[array.items];
         // Paths name only properties.
-        let is_on_path = false;
+        let matches_tagged_path = false;
         if !item_state.is_hidden {
             self.value(array.items, depth)?;
-        } else if let Some(tag) = self.pseudonym_tag(item_state, is_on_path) {
+        } else if let Some(tag) = self.pseudonym_tag(item_state, matches_tagged_path) {
             self.write_pseudonym(tag, item_state)?;
         } else {
             return self.skip_value(depth);
@@ -334,28 +335,29 @@ impl<'a> Run<'a, '_> {
         // state, which is the last `paths.words()` entries of the stack, and advance it by `.name`.
         // It is popped at the end.
         let paths = &plan.matchers.paths;
-        let outer_states = matcher_stack.len();
-        let outer_path = path.len();
-        let mut is_on_path = false;
+        let outer_stack_len = matcher_stack.len();
+        let outer_path_len = path.len();
+        let mut matches_tagged_path = false;
         if !paths.is_empty() {
-            // Only `pseudonym_tag` needs the path as a text. `without` has an entry for each tag
-            // with pseudonyms.
-            if !plan.without.is_empty() {
+            // Only `pseudonym_tag` needs the path as a text.
+            let has_pseudonym_tags = !plan.matchers_without_tag.is_empty();
+            if has_pseudonym_tags {
                 path.extend(b".".iter().chain(name));
             }
-            matcher_stack.extend_from_within(outer_states - paths.words()..);
-            paths.advance(&mut matcher_stack[outer_states..], b".");
-            is_on_path = paths.advance(&mut matcher_stack[outer_states..], name);
+            matcher_stack.extend_from_within(outer_stack_len - paths.words()..);
+            paths.advance(&mut matcher_stack[outer_stack_len..], b".");
+            matches_tagged_path = paths.advance(&mut matcher_stack[outer_stack_len..], name);
         }
-        self.outcome.has_hidden |= is_on_path;
+        self.outcome.has_hidden |= matches_tagged_path;
 
         let mut is_written = false;
         // `find` gives nothing if the schema does not describe the name, or a tagged pattern hides
         // it.
         if let Some((id, is_required)) = plan.find(owner, name, &mut self.steps_left)? {
             let state = &plan.states[id];
-            let is_hidden = is_on_path || state.is_hidden;
-            let pseudonym = if is_hidden { self.pseudonym_tag(state, is_on_path) } else { None };
+            let is_hidden = matches_tagged_path || state.is_hidden;
+            let pseudonym =
+                if is_hidden { self.pseudonym_tag(state, matches_tagged_path) } else { None };
 
             // A hidden property is left out, unless it is required or gets a pseudonym.
             is_written = !is_hidden || is_required || pseudonym.is_some();
@@ -366,7 +368,7 @@ impl<'a> Run<'a, '_> {
                     self.write_pseudonym(tag, state)?;
                 } else if is_hidden {
                     self.skip_value(depth)?;
-                    self.out.put_blank(&state.blank)?;
+                    self.out.put_replacement(&state.blank)?;
                 } else {
                     self.value(id, depth)?;
                 }
@@ -378,8 +380,8 @@ impl<'a> Run<'a, '_> {
             self.skip_value(depth)?;
         }
 
-        self.scratch.paths.truncate(outer_states);
-        self.scratch.path.truncate(outer_path);
+        self.scratch.paths.truncate(outer_stack_len);
+        self.scratch.path.truncate(outer_path_len);
         Ok(())
     }
 }
@@ -401,8 +403,9 @@ impl JsonPlan {
             return Ok(property.state.map(|state| (state, property.is_required)));
         }
 
-        let is_named = owner.names_all || self.matches_any(&owner.naming, name, steps_left)?;
-        let is_kept = is_named && !self.matches_any(&owner.hiding, name, steps_left)?;
+        let is_named = owner.describes_all_names
+            || self.matches_any(&owner.describing_patterns, name, steps_left)?;
+        let is_kept = is_named && !self.matches_any(&owner.hiding_patterns, name, steps_left)?;
         Ok(is_kept.then_some((owner.rest, false)))
     }
 

@@ -152,7 +152,7 @@ pub(super) struct Bound {
 
 impl Bound {
     /// The ordering of a violating value relative to the limit: `Greater` for a maximum, `Less` for a minimum.
-    pub(super) fn beyond(&self) -> Ordering {
+    pub(super) fn wider_direction(&self) -> Ordering {
         if self.tightened.ends_with("DECREASED") { Ordering::Greater } else { Ordering::Less }
     }
 }

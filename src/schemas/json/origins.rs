@@ -59,14 +59,14 @@ impl<'a> Origins<'a> {
     /// * in `parts`, each nested schema with its parent, and whether it describes a property, the
     ///   items, or the same value as the parent, as a branch of `allOf` does.
     ///
-    /// `subject` is the document's subject in the registry. `name` is a hash of the subject and of
-    /// the keys that lead from the root to `json`, so it is the same in each version of the
+    /// `subject` is the document's subject in the registry. `place_hash` is a hash of the subject
+    /// and of the keys that lead from the root to `json`, so it is the same in each version of the
     /// document that has a schema at that place.
-    fn schema(&mut self, json: &'a Json, subject: &str, name: u64) {
+    fn schema(&mut self, json: &'a Json, subject: &str, place_hash: u64) {
         for (key, value) in json.as_object().unwrap_or_default() {
             // Drafts spell this keyword differently, and a version may change its draft.
             let key = if key == "$defs" { "definitions" } else { key };
-            let name = hash((name, key));
+            let place_hash = hash((place_hash, key));
             let entries = value.as_object().unwrap_or_default();
             match key {
                 // These hold data, not schemas.
@@ -75,25 +75,25 @@ impl<'a> Origins<'a> {
                 "$anchor" | "$id" => self.named.push((json, hash((subject, key, value)))),
                 "definitions" => {
                     for (key, definition) in entries {
-                        self.definition(definition, subject, hash((name, key)));
+                        self.definition(definition, subject, hash((place_hash, key)));
                     }
                 }
                 "properties" => {
                     for (key, part) in entries {
                         let step = Step::Property(key.as_str().into());
                         self.parts.insert(address(part), (json, step));
-                        self.schema(part, subject, hash((name, key)));
+                        self.schema(part, subject, hash((place_hash, key)));
                     }
                 }
                 _ if SAME_VALUE.contains(&key) || ITEMS.contains(&key) => {
                     let step = if ITEMS.contains(&key) { Step::Items } else { Step::Same };
                     for part in value.as_array().unwrap_or(std::slice::from_ref(value)) {
                         self.parts.insert(address(part), (json, step.clone()));
-                        self.schema(part, subject, name);
+                        self.schema(part, subject, place_hash);
                     }
                 }
                 // A `$ref` may point into any other keyword, so its value counts as a definition.
-                _ => self.definition(value, subject, name),
+                _ => self.definition(value, subject, place_hash),
             }
         }
     }

@@ -104,32 +104,38 @@ impl Patterns {
         let source = translate(source);
 
         // A pattern with look-around or back references is split into several automata, and matched
-        // by backtracking. `pieces` estimates their number, and is `None` for any other pattern.
+        // by backtracking. `backtracking_automata` estimates their number, and is `None` for any
+        // other pattern.
         let tree = Expr::parse_tree(&source).ok()?;
-        let pieces = backtracking_parts(&tree.expr);
+        let backtracking_automata = backtracking_parts(&tree.expr);
         // Compiling a class that ignores case may visit all of Unicode, and so costs extra.
-        let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
+        let case_folding_cost = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
         // The cost of a match grows with the number of states, and is quadratic in the text's
         // length if a look-around may scan the text again from each position (`rereads`).
         let states = states(&tree.expr);
-        let rereads = pieces.is_some() && !looks_once(&tree.expr);
+        let rereads = backtracking_automata.is_some() && !looks_once(&tree.expr);
 
         // The memory that a pattern needs is not known beforehand, so try each limit in turn, and
         // stop paying for attempts once the schema's budget is used up.
-        SIZES.into_iter().find_map(|size| {
-            let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
+        SIZES.into_iter().find_map(|size_limit| {
+            let cost = size_limit
+                .saturating_mul(backtracking_automata.unwrap_or(1))
+                .saturating_add(case_folding_cost);
             let pay =
                 |spent: usize| spent.checked_add(cost).filter(|total| *total <= ALL_SIZES_MAX);
             self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).ok()?;
 
             let mut builder = RegexBuilder::new(&source);
-            builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size);
-            let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
+            builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size_limit);
+            let regex = builder.delegate_dfa_size_limit(size_limit).build().ok()?;
 
             // What a match will cost, by the size of the automaton. Backtracking costs far more.
-            let per_text = size / SIZES[0];
-            let (work_per_match, work_per_64_bytes) =
-                if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
+            let size_factor = size_limit / SIZES[0];
+            let (work_per_match, work_per_64_bytes) = if backtracking_automata.is_some() {
+                (300, 512 * size_factor)
+            } else {
+                (1, 4 * size_factor)
+            };
             Some(Box::new(Compiled { regex, work_per_match, work_per_64_bytes, states, rereads }))
         })
     }

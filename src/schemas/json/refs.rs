@@ -107,15 +107,14 @@ impl<'a> Index<'a> {
     /// within it: the base URI and the document against which their `$ref`s are resolved.
     fn enter(&mut self, json: &'a Json, outer: &Scope<'a>) -> Scope<'a> {
         let mut scope = outer.clone();
-        // `top` is the root of the scope's document, and that document's draft.
-        let draft = outer.top.1;
+        let (document_root, draft) = outer.top;
         let text = |key: &str| json.get(key).and_then(Json::as_str);
         let id = text(if draft == Draft::Four { "id" } else { "$id" }).unwrap_or_default();
         let (id, anchor) = id.split_once('#').unwrap_or((id, ""));
         // Before 2019-09 the keywords beside a `$ref` mean nothing, so an `$id` there is ignored,
         // except on the root of the document.
         let is_ignored =
-            draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, outer.top.0);
+            draft != Draft::Modern && text("$ref").is_some() && !std::ptr::eq(json, document_root);
 
         // An `$id` begins a new scope, and can be the target of a `$ref`.
         if !id.is_empty() && !is_ignored && outer.uri.len() + id.len() <= URI_BYTES_MAX {
@@ -125,11 +124,14 @@ impl<'a> Index<'a> {
         }
 
         // An anchor is named by its own keyword, or by the part of the `$id` after the `#`.
+        let (scope_root, _) = scope.top;
         for name in [Some(anchor), text("$anchor"), text("$dynamicAnchor")].into_iter().flatten() {
             if !name.is_empty() {
-                self.anchors.entry((address(scope.top.0), name)).or_insert(json);
+                self.anchors.entry((address(scope_root), name)).or_insert(json);
             }
         }
+
+        // A `$ref` is resolved later, against the scope in which it stands.
         if REF_KEYWORDS.into_iter().any(|key| text(key).is_some()) {
             self.scopes.insert(address(json), scope.clone());
         }
@@ -212,6 +214,7 @@ fn join(base: &str, uri: &str) -> String {
         return [&base[..host_start], rest].concat();
     }
 
+    // A relative path starts in the folder of the base, and one with a leading slash at the root.
     let folder = match path.rsplit_once('/') {
         Some((folder, _)) if !uri.starts_with('/') => folder,
         _ => "",
@@ -227,5 +230,6 @@ fn join(base: &str, uri: &str) -> String {
         }
     }
     let end = if uri.ends_with('/') && !steps.is_empty() { "/" } else { "" };
-    [origin, if origin.is_empty() { "" } else { "/" }, &steps.join("/"), end].concat()
+    let separator = if origin.is_empty() { "" } else { "/" };
+    [origin, separator, &steps.join("/"), end].concat()
 }

@@ -16,31 +16,31 @@ impl JsonSchema {
         // The budget counts values and levels. Past a first limit, optional parts are left out, so
         // that a recursive schema ends. Past a second limit, the sample is given up.
         let has_optional_parts = budget.spend(depth)?;
-        let inner = |id: Id| self.sample_of(id, depth + 1, budget);
+        let nested_sample = |id: Id| self.sample_of(id, depth + 1, budget);
         Some(match &self.nodes[id].kind {
-            Kind::Ref(id) => inner(*id)?,
+            Kind::Ref(id) => nested_sample(*id)?,
             Kind::Const(text) => serde_json::from_str(text).unwrap_or_default(),
             Kind::Enum(texts) => serde_json::from_str(texts.iter().min()?).unwrap_or_default(),
             Kind::Combined(Criterion::All, branches) => {
                 // The sample must fit all branches. Objects are merged. Otherwise the value of an
                 // `enum` or a `const` wins, or else the first that is not null.
-                let mut whole = Value::Null;
+                let mut merged_sample = Value::Null;
                 for branch in branches {
-                    let is_listed =
+                    let is_enum_or_const =
                         matches!(self.nodes[branch.id].kind, Kind::Enum(_) | Kind::Const(_));
-                    match (&mut whole, inner(branch.id)?) {
+                    match (&mut merged_sample, nested_sample(branch.id)?) {
                         (Value::Object(merged), Value::Object(more)) => merged.extend(more),
-                        (_, part) if is_listed => return Some(part),
-                        (Value::Null, part) => whole = part,
+                        (_, part) if is_enum_or_const => return Some(part),
+                        (Value::Null, part) => merged_sample = part,
                         _ => {}
                     }
                 }
-                whole
+                merged_sample
             }
             // For `anyOf` and `oneOf`, take the first sample that is not null, if there is one.
             Kind::Combined(_, branches) => branches
                 .iter()
-                .filter_map(|branch| inner(branch.id))
+                .filter_map(|branch| nested_sample(branch.id))
                 .find(|value| !value.is_null())
                 .into(),
             Kind::Typed(Typed { rules, limits, .. }) => match rules {
@@ -53,7 +53,7 @@ impl JsonSchema {
                     .find(|limit| !limit.is_exclusive)
                     .map_or(json!(0), |limit| json!(limit.value)),
                 Rules::Array(array) if has_optional_parts => {
-                    array.items.and_then(inner).into_iter().collect()
+                    array.items.and_then(nested_sample).into_iter().collect()
                 }
                 Rules::Array(_) => json!([]),
                 Rules::Object(object) => {
@@ -63,7 +63,7 @@ impl JsonSchema {
                         .filter(|(name, _)| has_optional_parts || object.required.contains(*name));
                     let mut fields = Map::new();
                     for (name, id) in wanted {
-                        fields.insert(name.clone(), inner(*id)?);
+                        fields.insert(name.clone(), nested_sample(*id)?);
                     }
                     fields.into()
                 }

@@ -282,13 +282,13 @@ impl Graph {
             node.patterns.push((self.patterns.add(pattern), numbering.id(schema)));
         }
         // `true` allows other properties, but does not describe them.
-        let mut described = |key| {
+        let mut describing_schema = |key| {
             json.get(key)
                 .filter(|schema| schema.as_object().is_some())
                 .map(|schema| numbering.id(schema))
         };
-        node.additional = described("additionalProperties");
-        node.unevaluated = described("unevaluatedProperties");
+        node.additional = describing_schema("additionalProperties");
+        node.unevaluated = describing_schema("unevaluatedProperties");
         let required = listed(json, "required").iter().filter_map(Json::as_str);
         node.required = required.map(str::to_owned).collect();
         node
@@ -357,27 +357,27 @@ impl Graph {
         let nodes = set.iter().map(|id| &self.nodes[*id]);
         for node in nodes.clone() {
             work.spend(2)?;
-            let before = schemas.len();
+            let count_before = schemas.len();
             schemas.extend(node.properties.get(name));
             for (pattern, id) in &node.patterns {
-                let finds =
+                let is_match =
                     self.matchers.patterns.finds(*pattern, name, |steps| work.spend(steps).is_ok());
-                if finds.map_err(SchemaError::invalid)? {
+                if is_match.map_err(SchemaError::invalid)? {
                     schemas.push(*id);
                 }
             }
             // `additionalProperties` applies only if no name and no pattern has matched.
-            if schemas.len() == before {
+            if schemas.len() == count_before {
                 schemas.extend(node.additional);
             }
         }
 
         // `unevaluatedProperties` applies only in versions in which no other keyword covers the
-        // name. `evaluating` has the versions in which one does.
-        let evaluating: Set = schemas.iter().map(|id| self.nodes[*id].version).collect();
+        // name.
+        let covering_versions: Set = schemas.iter().map(|id| self.nodes[*id].version).collect();
         schemas.extend(
             nodes
-                .filter(|node| !evaluating.contains(&node.version))
+                .filter(|node| !covering_versions.contains(&node.version))
                 .filter_map(|node| node.unevaluated),
         );
         Ok(schemas)
@@ -438,12 +438,12 @@ impl Graph {
     }
 
     /// Compiles the plan for the records of `version`. `approval` is the topic's list of the fields
-    /// that may be shown. `without` has, for each tag with pseudonyms, the graph as it would be if
-    /// that tag were not hidden.
+    /// that may be shown. `graphs_without_tag` has, for each tag with pseudonyms, the graph as it
+    /// would be if that tag were not hidden.
     pub(crate) fn plan(
         &self,
         version: usize,
-        without: &[&Self],
+        graphs_without_tag: &[&Self],
         approval: &Approval,
         work: &mut Work,
     ) -> Result<JsonPlan, SchemaError> {
@@ -455,8 +455,13 @@ impl Graph {
             .ok_or_else(|| SchemaError::invalid("the schema cannot be read"))?;
         let root = own.start;
 
-        let mut compiler =
-            Compiler { graph: self, own, work, without, states: Numbered::new(Vec::new()) };
+        let mut compiler = Compiler {
+            graph: self,
+            own,
+            work,
+            graphs_without_tag,
+            states: Numbered::new(Vec::new()),
+        };
         // The first state must be `UNDESCRIBED`, to which no schema applies.
         compiler.state_index(Vec::new(), Approval::All)?;
         let root = compiler.state_index(vec![root], approval.clone())?;
@@ -471,10 +476,18 @@ impl Graph {
             states.push(state);
         }
 
-        // `hiding` has the tagged patterns of `patternProperties`, which hide the names they match.
-        let has_tags = states.iter().any(|state| state.is_hidden || !state.hiding.is_empty());
-        let without = without.iter().map(|graph| graph.matchers.clone()).collect();
-        Ok(JsonPlan { states, without, root, has_tags, matchers: self.matchers.clone(), bytes })
+        let has_tags =
+            states.iter().any(|state| state.is_hidden || !state.hiding_patterns.is_empty());
+        let matchers_without_tag =
+            graphs_without_tag.iter().map(|graph| graph.matchers.clone()).collect();
+        Ok(JsonPlan {
+            states,
+            matchers_without_tag,
+            root,
+            has_tags,
+            matchers: self.matchers.clone(),
+            bytes,
+        })
     }
 }
 
@@ -483,7 +496,7 @@ struct Compiler<'a> {
     /// The nodes of the version that the plan is for.
     own: Range<Id>,
     work: &'a mut Work,
-    without: &'a [&'a Graph],
+    graphs_without_tag: &'a [&'a Graph],
     states: Numbered<(Arc<Set>, Approval)>,
 }
 
@@ -519,11 +532,13 @@ impl<'a> Compiler<'a> {
         let is_hidden = graph.is_tagged(set) || approval.is_empty() || kinds == 0;
         let mut state = State { kinds, is_hidden, ..State::default() };
 
-        // A scalar may get the pseudonyms of each tag without which it would be shown. `without`
-        // has, for each tag with pseudonyms, the graph in which that tag hides nothing.
+        // If a single tag hides a scalar, and that tag has pseudonyms, the scalar may get them.
+        // `graphs_without_tag` has, for each such tag, the graph in which the tag hides nothing.
         if approval.is_listed() && kinds == SCALAR {
-            let tags = 0..self.without.len();
-            state.pseudonyms.extend(tags.filter(|tag| !self.without[*tag].is_tagged(set)));
+            let tags = 0..self.graphs_without_tag.len();
+            state
+                .pseudonyms
+                .extend(tags.filter(|tag| !self.graphs_without_tag[*tag].is_tagged(set)));
         }
         // A blank is the empty value that stands in for a hidden one. Tagged paths such as `**.ssn`
         // are matched only while a record is read, so with paths any value may need a blank.
@@ -543,11 +558,11 @@ impl<'a> Compiler<'a> {
         let required: BTreeSet<_> = own.iter().flat_map(|node| &node.required).collect();
         let names = nodes.flat_map(|node| node.properties.keys());
         for name in names.chain(required.iter().copied()).collect::<BTreeSet<_>>() {
-            let starts = graph.property_schemas(set, name, self.work)?;
+            let property_schemas = graph.property_schemas(set, name, self.work)?;
             let is_required = required.contains(name);
-            let is_named = is_required || self.has_own(&starts);
+            let is_named = is_required || self.has_own(&property_schemas);
             let state_id = if is_named {
-                Some(self.state_index(starts, approval.for_field(name))?)
+                Some(self.state_index(property_schemas, approval.for_field(name))?)
             } else {
                 None
             };
@@ -567,33 +582,33 @@ impl<'a> Compiler<'a> {
 
     /// Sets the rules in `state` for the properties that no schema in `set` lists by name. They all
     /// share the state `rest`. Such a property is kept only if the record's own version describes
-    /// it: by a schema for all other properties (`names_all`), or by a pattern (`naming`).
+    /// it, by a schema for all other properties or by a pattern.
     ///
     /// A pattern with a hidden tag would hide all of them if it were part of `rest`. So it goes
-    /// into `hiding`, and counts only for the names that it matches.
+    /// into `hiding_patterns`, and counts only for the names that it matches.
     fn add_other_properties(&mut self, set: &Set, state: &mut State) -> Result<(), SchemaError> {
         let graph = self.graph;
         let nodes = || set.iter().map(|id| (*id, &graph.nodes[*id]));
         let mut rest: Vec<_> = nodes()
             .flat_map(|(_, node)| node.additional.into_iter().chain(node.unevaluated))
             .collect();
-        state.names_all = self.has_own(&rest);
+        state.describes_all_names = self.has_own(&rest);
 
         for (owner, node) in nodes() {
             for &(pattern, id) in &node.patterns {
                 if graph.is_tagged(&graph.applying(vec![id], &self.own, self.work)?) {
-                    state.hiding.push(pattern);
+                    state.hiding_patterns.push(pattern);
                     continue;
                 }
                 rest.push(id);
                 if self.own.contains(&owner) {
-                    state.naming.push(pattern);
+                    state.describing_patterns.push(pattern);
                 }
             }
         }
 
-        state.hiding.sort_unstable();
-        state.hiding.dedup();
+        state.hiding_patterns.sort_unstable();
+        state.hiding_patterns.dedup();
         state.rest = self.state_index(rest, Approval::All)?;
         Ok(())
     }

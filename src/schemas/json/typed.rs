@@ -54,11 +54,11 @@ impl JsonSchema {
             _ => Ok(Shape::Json),
         })?;
 
-        // `Instant(1)` comes from a `format` such as `date-time`, which describes a string. For a
-        // number it does not tell the unit, so the meaning is dropped.
+        // A `format` such as `date-time` gives the meaning `Instant(1)`, and is made for strings.
+        // On a number it does not tell the unit, so the meaning is dropped.
         let has_no_unit =
             meaning == Some(Meaning::Instant(1)) && stored != Shape::Scalar(Scalar::String);
-        Ok(walk.meant(if has_no_unit { None } else { meaning }, stored))
+        Ok(walk.with_meaning(if has_no_unit { None } else { meaning }, stored))
     }
 
     fn typed_shape(&self, typed: &Typed, walk: &mut Walk<Id>) -> Result<Shape, SchemaError> {

@@ -24,7 +24,8 @@ const DEPTH_MAX: usize = 4 * VALUE_DEPTH_MAX;
 type Checked = Result<(), Mismatch>;
 
 pub(super) fn validate(schema: &JsonSchema, value: &Value) -> Result<(), SchemaError> {
-    let mut validator = Validator { schema, evaluated: Vec::new(), watchers: 0, depth: 0, work: 0 };
+    let mut validator =
+        Validator { schema, evaluated: Vec::new(), unevaluated_checks_open: 0, depth: 0, work: 0 };
     Ok(validator.check(schema.root, value)?)
 }
 
@@ -34,7 +35,7 @@ struct Validator<'a> {
     /// added.
     evaluated: Vec<usize>,
     /// The number of `unevaluated…` keywords that wait for `evaluated`.
-    watchers: usize,
+    unevaluated_checks_open: usize,
     depth: usize,
     work: usize,
 }
@@ -56,7 +57,8 @@ fn check_limits(limits: &[Limit], measure: Measure, number: &Number) -> Checked 
         limits.iter().filter(|limit| limit.bound.measure == measure)
     {
         let order = compare_numbers(number, value);
-        let is_beyond = order == bound.beyond() || (*is_exclusive && order == Ordering::Equal);
+        let is_beyond =
+            order == bound.wider_direction() || (*is_exclusive && order == Ordering::Equal);
         demand(!is_beyond, || format!("\"{}\" is {value}, but found {number}", bound.keyword))?;
     }
     Ok(())
@@ -81,29 +83,29 @@ impl Validator<'_> {
         }
 
         // `unevaluatedProperties` and `unevaluatedItems` apply to what no other keyword has
-        // covered. `watchers` counts the nodes with such a keyword that are being checked. While
-        // there is one, the other keywords list in `evaluated` the properties and items that they
-        // cover.
+        // covered. While a node with such a keyword is being checked, the other keywords list in
+        // `evaluated` the properties and items that they cover.
         let node = &self.schema.nodes[id];
-        let watches = node.unevaluated_properties.or(node.unevaluated_items).is_some();
-        let start = self.evaluated.len();
+        let has_unevaluated_keyword =
+            node.unevaluated_properties.or(node.unevaluated_items).is_some();
+        let evaluated_before = self.evaluated.len();
 
         self.depth += 1;
-        if watches {
-            self.watchers += 1;
+        if has_unevaluated_keyword {
+            self.unevaluated_checks_open += 1;
         }
         let mut result = self.kind(&node.kind, value);
-        if watches && result.is_ok() {
-            result = self.unevaluated(node, value, start);
+        if has_unevaluated_keyword && result.is_ok() {
+            result = self.unevaluated(node, value, evaluated_before);
         }
         self.depth -= 1;
-        if watches {
-            self.watchers -= 1;
+        if has_unevaluated_keyword {
+            self.unevaluated_checks_open -= 1;
         }
 
         // A schema that fails has evaluated nothing.
         if result.is_err() {
-            self.evaluated.truncate(start);
+            self.evaluated.truncate(evaluated_before);
         }
         result
     }
@@ -195,7 +197,9 @@ impl Validator<'_> {
         let mut deepest = None::<Mismatch>;
         for branch in branches {
             match self.check(branch.id, value) {
-                Ok(()) if criterion == Criterion::Any && self.watchers == 0 => return Ok(()),
+                Ok(()) if criterion == Criterion::Any && self.unevaluated_checks_open == 0 => {
+                    return Ok(());
+                }
                 Ok(()) => matches += 1,
                 Err(error) if criterion == Criterion::All || error.is_fatal() => return Err(error),
                 // Report the branch whose error is deepest: it was most likely the intended one.
@@ -246,7 +250,8 @@ impl Validator<'_> {
             (Rules::Array(_), _) => "an array",
             (Rules::Object(_), _) => "an object",
         };
-        demand(!typed.is_demanded, || format!("expected {expected}, found {}", kind_of(value)))
+        let allows_other_types = !typed.is_demanded;
+        demand(allows_other_types, || format!("expected {expected}, found {}", kind_of(value)))
     }
 
     fn finds(&mut self, pattern: PatternId, text: &str) -> Result<bool, Mismatch> {
@@ -332,18 +337,18 @@ impl Validator<'_> {
         check_limits(limits, Measure::Properties, &values.len().into())?;
         for (position, (name, value)) in values.iter().enumerate() {
             self.spend(1 + name.len() / 32)?;
-            let mut is_named = false;
+            let mut has_own_schema = false;
             if let Some(id) = object.properties.get(name) {
-                is_named = true;
+                has_own_schema = true;
                 self.check_member(*id, position, Some(name), value)?;
             }
             for (pattern, id) in &object.patterns {
                 if self.finds(*pattern, name)? {
-                    is_named = true;
+                    has_own_schema = true;
                     self.check_member(*id, position, Some(name), value)?;
                 }
             }
-            if !is_named {
+            if !has_own_schema {
                 self.additional(object.rest.additional, position, Some(name), value)?;
             }
         }

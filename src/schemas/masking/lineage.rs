@@ -338,31 +338,34 @@ pub(super) fn trace(
     // Likewise, a set holds the same field in all versions. Find the sets that any version tags.
     // The fields are visited in the order in which they were numbered, so `all_fields.len()` is the
     // number of the current one.
-    let mut tagged_sets = HashSet::new();
+    let mut tagged_field_classes = HashSet::new();
     let mut all_fields = Vec::new();
     for (version, outline) in outlines.iter().enumerate() {
         let is_tagged = |record: usize| tagged_types.contains(&classes[version][record]);
         for (owner, record) in outline.0.iter().enumerate() {
             for (index, field) in record.fields.iter().enumerate() {
-                let set = lineage.fields.find(all_fields.len());
+                let field_class = lineage.fields.find(all_fields.len());
                 // A field without names is only a helper of the outline, such as the list of a
                 // message's nested types, and does not take the tag of its record.
+                let has_tagged_owner = is_tagged(owner) && !field.names.is_empty();
+                let holds_tagged_leaf =
+                    field.holds.iter().any(|&inner| outline.0[inner].is_leaf && is_tagged(inner));
                 if field.is_tagged
-                    || (is_tagged(owner) && !field.names.is_empty())
-                    || field.holds.iter().any(|held| outline.0[*held].is_leaf && is_tagged(*held))
+                    || has_tagged_owner
+                    || holds_tagged_leaf
                     || is_named(paths, record, field, work)?
                 {
-                    tagged_sets.insert(set);
+                    tagged_field_classes.insert(field_class);
                 }
-                all_fields.push((set, version, (owner, index)));
+                all_fields.push((field_class, version, (owner, index)));
             }
         }
     }
 
     // Each member of such a set is hidden in its own version.
     let mut hidden = vec![HashSet::new(); outlines.len()];
-    for (set, version, place) in all_fields {
-        if tagged_sets.contains(&set) {
+    for (field_class, version, place) in all_fields {
+        if tagged_field_classes.contains(&field_class) {
             hidden[version].insert(place);
         }
     }

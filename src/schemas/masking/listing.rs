@@ -39,15 +39,19 @@ impl Tagging {
             names.map_or("(the whole value)".to_owned(), |(owner, name)| format!("{owner}.{name}"))
         };
 
-        // Avro and Protobuf: take the fields that a record can have from the outline, which lists
-        // the version's types. Move the shown ones out of `fields`, which keeps the hidden ones.
-        // For JSON the outline is empty.
-        let mut fields = outline.reachable();
-        let clear = fields
-            .extract_if(.., |(place, ..)| !self.traced.places[index].contains(place))
-            .filter(|(_, record, field)| !record.names.is_empty() && !field.names.is_empty());
-        listing.clear.extend(clear.map(|(place, ..)| full_name(&place)));
-        listing.tagged.extend(fields.iter().map(|(place, ..)| full_name(place)));
+        // Avro and Protobuf: the outline has the fields that a record can have. For JSON it is
+        // empty.
+        let (hidden_fields, shown_fields): (Vec<_>, Vec<_>) = outline
+            .reachable()
+            .into_iter()
+            .partition(|(place, ..)| self.traced.places[index].contains(place));
+        for (place, record, field) in shown_fields {
+            // Entries without names are helpers of the outline, and no fields of the schema.
+            if !record.names.is_empty() && !field.names.is_empty() {
+                listing.clear.insert(full_name(&place));
+            }
+        }
+        listing.tagged.extend(hidden_fields.iter().map(|(place, ..)| full_name(place)));
 
         // A JSON object may allow properties of any name. To see whether a path hides one of those,
         // the names that occur in the paths are tried.
@@ -71,7 +75,7 @@ impl Tagging {
                 let as_json_path = Paths::new(&[json_path(subject, path)].into())?;
                 is_used = !plan.list(Some(&as_json_path), &guesses, &mut work)?.tagged.is_empty();
             }
-            for (_, record, field) in &fields {
+            for (_, record, field) in &hidden_fields {
                 is_used = is_used || is_named(&as_type_path, record, field, &mut work)?;
             }
             if is_used {

@@ -122,7 +122,7 @@ pub struct Tagging {
     /// Protobuf: each message, with all its versions merged.
     catalog: Catalog,
     /// The index of each Protobuf version, and whether records are written with its subject.
-    files: Vec<(usize, bool)>,
+    protobuf_versions: Vec<(usize, bool)>,
     /// The paths with a hidden tag, as pairs of a subject and a path.
     paths: BTreeSet<(String, String)>,
     /// JSON: the schema objects of all versions.
@@ -132,7 +132,7 @@ pub struct Tagging {
     /// For each tag with pseudonyms, the tagging as it would be if that tag were not hidden. A
     /// field that is hidden here but not there is hidden by that tag alone, and so gets its
     /// pseudonyms.
-    without: Vec<Self>,
+    taggings_without_tag: Vec<Self>,
     approval: Approval,
 }
 
@@ -203,37 +203,37 @@ impl Tagging {
             graph.finish(Paths::new(&json_paths)?, &mut work)?;
         }
 
-        // A Protobuf record may have been written with another version than it names, so keep a
-        // list of the candidates. An empty subject stands for those that the topic's records are
-        // written with, as opposed to the subjects that they refer to.
-        let protobuf_versions = sources.iter().enumerate().filter(|(index, source)| {
+        // A Protobuf record may have been written with another version than it names, so list the
+        // candidates. Each is paired with whether the topic's records use its subject directly.
+        // Such a source has an empty `subject`, unlike one that is only referred to.
+        let parsed_protobuf = sources.iter().enumerate().filter(|(index, source)| {
             source.format == Format::Protobuf && !outlines[*index].0.is_empty()
         });
-        let files =
-            protobuf_versions.map(|(index, source)| (index, source.subject.is_empty())).collect();
+        let protobuf_versions =
+            parsed_protobuf.map(|(index, source)| (index, source.subject.is_empty())).collect();
         let paths = paths.iter().map(|&(subject, path)| (subject.into(), path.into())).collect();
         let has_hidden = graph.has_tags() || traced.places.iter().any(|places| !places.is_empty());
         Ok(Self {
             // Each Protobuf message, with all its versions merged.
             catalog: Catalog::new(&outlines, &traced),
-            files,
+            protobuf_versions,
             paths,
-            // An estimate of the memory.
             has_hidden,
+            // An estimate of the memory.
             bytes: graph.bytes() + outlines.iter().map(Outline::bytes).sum::<usize>(),
             outlines,
             traced,
             graph,
-            without: Vec::new(),
+            taggings_without_tag: Vec::new(),
             approval: Approval::All,
         })
     }
 
-    /// Also hides what `approval` does not list. `without` has, for each tag with pseudonyms, the tagging of the same
-    /// sources by all other hidden tags.
-    pub fn refined(self, approval: Approval, without: Vec<Self>) -> Self {
-        let bytes = self.bytes + without.iter().map(Self::bytes).sum::<usize>();
-        Self { bytes, without, approval, ..self }
+    /// Also hides what `approval` does not list. `taggings_without_tag` has, for each tag with
+    /// pseudonyms, the tagging of the same sources by all other hidden tags.
+    pub fn refined(self, approval: Approval, taggings_without_tag: Vec<Self>) -> Self {
+        let bytes = self.bytes + taggings_without_tag.iter().map(Self::bytes).sum::<usize>();
+        Self { bytes, taggings_without_tag, approval, ..self }
     }
 
     /// Returns what is needed to find all messages that a Protobuf record of `version` may really
@@ -246,7 +246,7 @@ impl Tagging {
         };
         // The classes of a schema that only imports another one come from a version of that.
         let own_classes: HashSet<_> = messages(version).collect();
-        let peers = self.files.iter().filter(|(index, is_record_subject)| {
+        let peers = self.protobuf_versions.iter().filter(|(index, is_record_subject)| {
             *is_record_subject || messages(*index).any(|class| own_classes.contains(&class))
         });
         let Self { catalog, outlines, traced, .. } = self;
@@ -275,30 +275,33 @@ impl Tagging {
         let places = &self.traced.places[index];
         let mut work = Work::new();
         let approval = &self.approval;
-        // `self.without` has, for each tag with pseudonyms, the tagging as it would be if that tag
-        // were not hidden. A field that is shown there is hidden by that tag alone, and gets its
-        // pseudonyms. Each format takes the part of these taggings that it needs.
-        let without = self.without.iter();
+        // `taggings_without_tag` has, for each tag with pseudonyms, the tagging as it would be if
+        // that tag were not hidden. A field that is shown there is hidden by that tag alone, and
+        // gets its pseudonyms. Each format takes the part of these taggings that it needs.
+        let taggings = self.taggings_without_tag.iter();
 
         let compiled = match source.parse()? {
             Parsed::Avro(schema) => {
-                let without = Vec::from_iter(without.map(|tagging| &tagging.traced.places[index]));
-                Compiled::Avro(schema.plan(places, &without, approval, &mut work)?)
+                let hidden_without_tag =
+                    Vec::from_iter(taggings.map(|tagging| &tagging.traced.places[index]));
+                Compiled::Avro(schema.plan(places, &hidden_without_tag, approval, &mut work)?)
             }
             Parsed::Protobuf(schema) => {
                 // A producer may have been compiled with another version than the record names.
                 // `readings` tells which messages its bytes may then really be.
-                let without = Vec::from_iter(without.map(|tagging| tagging.readings(index)));
+                let readings_without_tag =
+                    Vec::from_iter(taggings.map(|tagging| tagging.readings(index)));
+                let readings = self.readings(index);
                 Compiled::Protobuf(schema.plan(
-                    &self.readings(index),
-                    &without,
+                    &readings,
+                    &readings_without_tag,
                     approval,
                     &mut work,
                 )?)
             }
             Parsed::Json(_) => {
-                let without = Vec::from_iter(without.map(|tagging| &tagging.graph));
-                Compiled::Json(self.graph.plan(index, &without, approval, &mut work)?)
+                let graphs_without_tag = Vec::from_iter(taggings.map(|tagging| &tagging.graph));
+                Compiled::Json(self.graph.plan(index, &graphs_without_tag, approval, &mut work)?)
             }
         };
         Ok(Plan(compiled))
@@ -359,7 +362,7 @@ pub(crate) struct Output<'a> {
 
 impl Output<'_> {
     /// Appends the value that replaces a hidden one.
-    pub(crate) fn put_blank(&mut self, blank: &[u8]) -> Result<(), Misfit> {
+    pub(crate) fn put_replacement(&mut self, blank: &[u8]) -> Result<(), Misfit> {
         if self.bytes.len() + blank.len() > self.end_max {
             return Err("it would grow too much with empty values");
         }
@@ -382,9 +385,8 @@ impl Plan {
         out: &mut Vec<u8>,
     ) -> Result<Outcome, &'static str> {
         let start = out.len();
-        // Blanks and pseudonyms can be longer than the values that they replace, so a limit keeps a
-        // crafted record from growing without end: seven times its size, and a little for tiny
-        // records, or 64 KiB if there are pseudonyms.
+        // Blanks and pseudonyms can be longer than the values that they replace. So the output is
+        // limited to seven times the input, plus some spare bytes that tiny records need.
         let spare = if scratch.pseudonyms.is_empty() { 64 } else { 64 << 10 };
         let output = Output {
             bytes: out,

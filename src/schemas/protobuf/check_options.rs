@@ -124,24 +124,26 @@ fn options<'a>(
             let Some(field) = declaration.extension() else { continue };
             (declaration.kind(&field.kind), field.is_repeated())
         } else {
-            // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on. A column
-            // describes such a field. `column_named` also finds JSON names, which do not count
-            // here.
-            let first = name.split('.').next().unwrap_or_default();
-            let column = owner.declarations().0.table().column_named(first);
-            match column.filter(|column| column.name == first) {
+            // A built-in option is a field of `FieldOptions`, `MessageOptions` and so on.
+            // `field_named` also finds JSON names, which do not count here.
+            let top_name = name.split('.').next().unwrap_or_default();
+            let (options_message, _) = owner.declarations();
+            let field_info = options_message.table().field_named(top_name);
+            match field_info.filter(|field_info| field_info.name == top_name) {
                 // Only some releases of `descriptor.proto` declare these options.
-                None if OTHER_RELEASES_OPTIONS.contains(&first) => continue,
+                None if OTHER_RELEASES_OPTIONS.contains(&top_name) => continue,
                 None => {
                     return invalid(format!(
-                        "the option '{first:.100}' is unknown here: put a custom option in parentheses"
+                        "the option '{top_name:.100}' is unknown here: put a custom option in parentheses"
                     ));
                 }
                 // The option sets a subfield, so the value belongs to that field.
-                Some(column) if first != name && matches!(column.kind, Kind::Message(_)) => {
+                Some(field_info)
+                    if top_name != name && matches!(field_info.kind, Kind::Message(_)) =>
+                {
                     continue;
                 }
-                Some(column) => (column.kind, column.is_repeated),
+                Some(field_info) => (field_info.kind, field_info.is_repeated),
             }
         };
 

@@ -117,19 +117,19 @@ impl<'a> Comparer<'a> {
     /// further pairs.
     fn incompatibilities(mut self) -> Vec<Incompatibility> {
         // Start from the pairs with a finding of their own, and spread to the pairs that use them.
-        let mut users = vec![Vec::new(); self.pairs.len()];
-        let mut waiting = Vec::new();
+        let mut dependent_pairs = vec![Vec::new(); self.pairs.len()];
+        let mut to_mark = Vec::new();
         for finding in &self.findings {
             match finding.depends_on {
-                Some(used) => users[used].push(finding.pair),
-                None => waiting.push(finding.pair),
+                Some(used) => dependent_pairs[used].push(finding.pair),
+                None => to_mark.push(finding.pair),
             }
         }
 
         let mut incompatible = HashSet::new();
-        while let Some(pair) = waiting.pop() {
+        while let Some(pair) = to_mark.pop() {
             if incompatible.insert(pair) {
-                waiting.append(&mut users[pair]);
+                to_mark.append(&mut dependent_pairs[pair]);
             }
         }
 
@@ -158,16 +158,17 @@ impl<'a> Comparer<'a> {
         reader_names.extend(fields.filter_map(Field::group).map(|body| &body.name));
 
         let mut seen = HashSet::new();
-        for name in
-            declared.writer.iter().map(|message| &message.name).filter(|name| seen.insert(*name))
-        {
+        for name in declared.writer.iter().map(|message| &message.name) {
+            if !seen.insert(name) {
+                continue;
+            }
             let inner = scopes.map(|scope| scope.child(name));
             let path = format!("{path}/{name}");
             if reader_names.contains(name) {
                 self.message(inner, &path);
-            // A schema that was given as a binary descriptor also declares a message for the
-            // entries of each map. A text has no such message, so the reader need not have it.
             } else if inner.writer.map_entry().is_none() {
+                // The entry of a map is exempt: only a binary descriptor declares it as a message,
+                // so a reader that was given as a text cannot have it.
                 let problem = format!(
                     "The message at '{path}' is in the {WRITER} schema, but not in the {READER} schema: declare it in both"
                 );
@@ -196,26 +197,26 @@ impl<'a> Comparer<'a> {
 
         for (number, field) in &fields.writer {
             match fields.reader.get(number) {
-                Some(other) => {
-                    let path = field_path(path, reader, other);
-                    self.field(scopes, Pair { writer: field, reader: other }, &path);
+                Some(reader_field) => {
+                    let path = field_path(path, reader, reader_field);
+                    self.field(scopes, Pair { writer: field, reader: reader_field }, &path);
                 }
                 None if field.label == Some(Label::Required) => {
-                    self.required("REQUIRED_FIELD_REMOVED", path, field, WRITER);
+                    self.report_required_field("REQUIRED_FIELD_REMOVED", path, field, WRITER);
                 }
                 None => {}
             }
         }
         for (number, field) in &fields.reader {
             if field.label == Some(Label::Required) && !fields.writer.contains_key(number) {
-                self.required("REQUIRED_FIELD_ADDED", path, field, READER);
+                self.report_required_field("REQUIRED_FIELD_ADDED", path, field, READER);
             }
         }
 
         self.nested(scopes, path, messages.map(|message| message.messages.as_slice()));
     }
 
-    fn required(&mut self, kind: &'static str, path: &str, field: &Field, side: &str) {
+    fn report_required_field(&mut self, kind: &'static str, path: &str, field: &Field, side: &str) {
         let path = format!("{path}/{}", field.number);
         let problem = format!(
             "The required field '{}' at '{path}' is only in the {side} schema: keep required fields, and make new fields optional",
@@ -224,7 +225,8 @@ impl<'a> Comparer<'a> {
         self.report(kind, &path, &problem);
     }
 
-    /// Compares the oneofs of two messages. `fields` has the fields of each, by number.
+    /// Reports the oneofs of the reader that join fields which the writer can set together, and the
+    /// oneofs of the writer that have lost a member. `fields` has each message's fields by number.
     fn oneofs(
         &mut self,
         messages: Pair<&Message>,
@@ -233,14 +235,15 @@ impl<'a> Comparer<'a> {
     ) {
         // Fields that a record could have together must not become mutually exclusive.
         for (oneof, members) in messages.reader.oneofs.iter().zip(messages.reader.oneof_members()) {
-            let written = || members.iter().filter_map(|member| fields.writer.get(&member.number));
+            let writer_fields =
+                || members.iter().filter_map(|member| fields.writer.get(&member.number));
             // Count the values that the writer can set at once: each field outside a oneof, and one
             // per oneof.
-            let free = written().filter(|field| field.oneof.is_none()).count();
-            let oneofs: HashSet<usize> = written().filter_map(|field| field.oneof).collect();
-            if free + oneofs.len() > 1 {
+            let plain_field_count = writer_fields().filter(|field| field.oneof.is_none()).count();
+            let oneofs: HashSet<usize> = writer_fields().filter_map(|field| field.oneof).collect();
+            if plain_field_count + oneofs.len() > 1 {
                 let path = format!("{path}/{}", oneof.name);
-                let kind = if free > 1 {
+                let kind = if plain_field_count > 1 {
                     "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
                 } else {
                     "FIELD_MOVED_TO_EXISTING_ONEOF"
@@ -253,12 +256,13 @@ impl<'a> Comparer<'a> {
         }
 
         // A oneof may be removed as a whole, but may not lose a member.
-        let names: HashSet<&String> =
+        let reader_oneof_names: HashSet<&String> =
             messages.reader.oneofs.iter().map(|oneof| &oneof.name).collect();
         for (oneof, members) in messages.writer.oneofs.iter().zip(messages.writer.oneof_members()) {
             let (kept, lost): (Vec<&Field>, Vec<&Field>) =
                 members.into_iter().partition(|member| fields.reader.contains_key(&member.number));
-            if kept.is_empty() && !names.contains(&oneof.name) {
+            let is_removed_as_whole = kept.is_empty() && !reader_oneof_names.contains(&oneof.name);
+            if is_removed_as_whole {
                 continue;
             }
             for field in lost {
@@ -277,27 +281,31 @@ impl<'a> Comparer<'a> {
     fn field(&mut self, scopes: Pair<Scope<'a>>, fields: Pair<&'a Field>, path: &str) {
         let writer = scopes.writer.shape(fields.writer);
         let reader = scopes.reader.shape(fields.reader);
-        let differs = |writer: &str, reader: &str, advice: &str| {
+        let describe_difference = |writer: &str, reader: &str, advice: &str| {
             format!(
                 "The field '{}' at '{path}' is {writer} in the {WRITER} schema and {reader} in the {READER} schema: {advice}",
                 fields.reader.name
             )
         };
-        let other_type = |advice: &str| differs(&type_text(writer), &type_text(reader), advice);
+        let describe_type_change =
+            |advice: &str| describe_difference(&type_text(writer), &type_text(reader), advice);
 
-        // Scalars of one wire family can be read as each other. A message has no family. `families`
-        // is for the values, the writer's first, and `keys` for the keys of maps.
-        let families = (wire_family(writer.kind), wire_family(reader.kind));
-        let keys =
-            Pair { writer, reader }.map(|shape| shape.key.map(Kind::Scalar).and_then(wire_family));
+        // Scalars of one wire family can be read as each other. A message has no family, and a
+        // field that is no map has no key.
+        let shapes = Pair { writer, reader };
+        let value_families = shapes.map(|shape| wire_family(shape.kind));
+        let key_families = shapes.map(|shape| shape.key.map(Kind::Scalar).and_then(wire_family));
+        let is_only_one_a_map = key_families.writer.is_some() != key_families.reader.is_some();
+        let is_only_one_a_scalar =
+            value_families.writer.is_some() != value_families.reader.is_some();
 
-        if keys.writer.is_some() != keys.reader.is_some()
-            || families.0.is_some() != families.1.is_some()
+        if is_only_one_a_map || is_only_one_a_scalar {
+            self.report("FIELD_KIND_CHANGED", path, &describe_type_change(NEW_NUMBER));
+        } else if key_families.writer != key_families.reader
+            || value_families.writer != value_families.reader
         {
-            self.report("FIELD_KIND_CHANGED", path, &other_type(NEW_NUMBER));
-        } else if keys.writer != keys.reader || families.0 != families.1 {
-            self.report("FIELD_SCALAR_KIND_CHANGED", path, &other_type(NEW_NUMBER));
-        } else if let Some(scalar) = families.0 {
+            self.report("FIELD_SCALAR_KIND_CHANGED", path, &describe_type_change(NEW_NUMBER));
+        } else if let Some(scalar) = value_families.writer {
             // Repeated numbers may be packed, which a single field cannot read. Strings and bytes
             // never are.
             if let (Some(from), Some(to)) = (fields.writer.label, fields.reader.label)
@@ -309,18 +317,18 @@ impl<'a> Comparer<'a> {
                 self.report(
                     "FIELD_NUMERIC_LABEL_CHANGED",
                     path,
-                    &differs(from.name(), to.name(), advice),
+                    &describe_difference(from.name(), to.name(), advice),
                 );
             }
         } else if let (Kind::Message(from), Kind::Message(to)) = (writer.kind, reader.kind) {
-            // The second is not known yet: the pair is queued, and the finding holds only if that
-            // pair turns out to be incompatible. No pair is queued if it is compared elsewhere.
-            // Two messages must have the same name, and must be compatible themselves.
+            // The two message types must have the same name, and must be compatible themselves.
             let types = Pair { writer: scopes.writer.at(from), reader: scopes.reader.at(to) };
             let has_group = fields.writer.group().is_some();
             if local_name(types.writer) != local_name(types.reader) {
-                self.report("FIELD_NAMED_TYPE_CHANGED", path, &other_type(NEW_NUMBER));
+                self.report("FIELD_NAMED_TYPE_CHANGED", path, &describe_type_change(NEW_NUMBER));
             } else if let Some(pair) = self.pair_to_compare(types, has_group) {
+                // The types are compared later, and this finding counts only if they turn out to be
+                // incompatible. Types that are compared where they are declared need no finding.
                 let problem = format!(
                     "The field '{}' at '{path}' has the type {}, which has changed in an incompatible way: use a compatible version of it",
                     fields.reader.name,
@@ -330,7 +338,7 @@ impl<'a> Comparer<'a> {
             }
         } else if writer.written.text() != reader.written.text() {
             // One of the types cannot be resolved, so only their names can be compared.
-            self.report("FIELD_NAMED_TYPE_CHANGED", path, &other_type(NEW_NUMBER));
+            self.report("FIELD_NAMED_TYPE_CHANGED", path, &describe_type_change(NEW_NUMBER));
         }
     }
 

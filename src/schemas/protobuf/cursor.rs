@@ -143,7 +143,8 @@ impl<'a> Cursor<'a> {
             loop {
                 // An escape such as `\xff` stands for one raw byte. `\u` and plain letters stand
                 // for the bytes of their UTF-8.
-                let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
+                let is_byte_escape =
+                    self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
                 let letter = match self.letter() {
                     None => return Err(error_at(self.text, start, "the string is not closed")),
                     Some(letter) if letter == char::from(quote) => break,
@@ -153,7 +154,7 @@ impl<'a> Cursor<'a> {
 
                 letters.push(letter);
                 match u8::try_from(letter) {
-                    Ok(byte) if is_byte => bytes.push(byte),
+                    Ok(byte) if is_byte_escape => bytes.push(byte),
                     _ => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 }
             }
@@ -269,7 +270,7 @@ impl<'a> Cursor<'a> {
     fn map(&mut self, close: u8, depth: usize) -> Result<Literal> {
         self.position += 1;
         let mut entries: Vec<(String, Literal)> = Vec::new();
-        let mut places = HashMap::new();
+        let mut index_by_key = HashMap::new();
         while !self.eat(close)? {
             // Count the entry towards the parser's limit of elements.
             self.count()?;
@@ -280,8 +281,8 @@ impl<'a> Cursor<'a> {
             }
             let value = self.literal(depth)?;
 
-            let place = *places.entry(key.clone()).or_insert(entries.len());
-            match entries.get_mut(place) {
+            let index = *index_by_key.entry(key.clone()).or_insert(entries.len());
+            match entries.get_mut(index) {
                 None => entries.push((key, value)),
                 Some((_, Literal::List(earlier))) => earlier.extend_from_slice(value.elements()),
                 Some((_, earlier)) => {

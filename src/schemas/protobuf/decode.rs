@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
 use super::names::{Kind, Scope};
-use super::table::{Column, Special, Table};
+use super::table::{FieldInfo, Special, Table};
 use super::tree::{Scalar, camel_case};
 use super::wire::{self, Input, Raw};
 use super::{Result, invalid, time};
@@ -44,21 +44,20 @@ impl Decoder {
             return invalid(format!("it is nested more than {VALUE_DEPTH_MAX} deep"));
         }
 
-        // The table has a column for each field of the message. A column with a `key` is a map.
         let table = scope.table();
         let mut object = Map::new();
-        for (place, values) in self.group_by_column(table, parts)? {
-            let column = &table.columns[place];
-            self.budget.spend(VALUE_BYTES + column.json_name.len())?;
-            let value = match column.key {
-                Some(key) => self.map(scope, key, column.kind, &values, depth + 1)?,
-                None if column.is_repeated => {
-                    let element = |raw| self.single(scope, column.kind, &[raw], depth + 1);
-                    Value::Array(each_element(column.kind, &values, element)?)
+        for (index, values) in self.group_by_field(table, parts)? {
+            let field_info = &table.fields[index];
+            self.budget.spend(VALUE_BYTES + field_info.json_name.len())?;
+            let value = match field_info.map_key {
+                Some(key) => self.map(scope, key, field_info.kind, &values, depth + 1)?,
+                None if field_info.is_repeated => {
+                    let element = |raw| self.single(scope, field_info.kind, &[raw], depth + 1);
+                    Value::Array(each_element(field_info.kind, &values, element)?)
                 }
-                None => self.single(scope, column.kind, &values, depth)?,
+                None => self.single(scope, field_info.kind, &values, depth)?,
             };
-            object.insert(column.json_name.clone(), value);
+            object.insert(field_info.json_name.clone(), value);
         }
 
         // Well-known types such as `Timestamp` have JSON forms of their own.
@@ -70,39 +69,41 @@ impl Decoder {
     }
 
     /// Groups the wire values in `parts`, the occurrences of one message, by their field: by the
-    /// index of its column in `table`. Fields that the JSON always shows get an entry even without
+    /// index of the field in `table`. Fields that the JSON always shows get an entry even without
     /// values. Unknown fields are skipped, and the number of the last is left in `self.unknown`.
-    pub(super) fn group_by_column<'a>(
+    pub(super) fn group_by_field<'a>(
         &mut self,
         table: &Table,
         parts: &[Raw<'a>],
     ) -> Result<BTreeMap<usize, Vec<Raw<'a>>>> {
-        let mut by_column: BTreeMap<usize, Vec<Raw<'a>>> =
-            table.always_shown.iter().map(|place| (*place, Vec::new())).collect();
+        let mut by_field: BTreeMap<usize, Vec<Raw<'a>>> =
+            table.always_shown.iter().map(|index| (*index, Vec::new())).collect();
         let mut oneof_choices = HashMap::new();
         for part in parts {
             let mut input = Input(part.bytes());
             while let Some((number, raw)) = input.field()? {
-                let column = table
+                let field_info = table
                     .by_number
                     .get(&number)
-                    .and_then(|place| Some((*place, table.columns.get(*place)?)));
+                    .and_then(|index| Some((*index, table.fields.get(*index)?)));
                 // A value with the wrong wire type counts as an unknown field.
-                let Some((place, column)) = column.filter(|(_, column)| fits(column, raw)) else {
+                let Some((index, field_info)) =
+                    field_info.filter(|(_, field_info)| fits(field_info, raw))
+                else {
                     self.unknown = Some(number);
                     continue;
                 };
 
                 // The last member of a oneof wins.
-                let earlier = column.oneof.and_then(|oneof| oneof_choices.insert(oneof, place));
-                if let Some(earlier) = earlier.filter(|earlier| *earlier != place) {
-                    by_column.remove(&earlier);
+                let earlier = field_info.oneof.and_then(|oneof| oneof_choices.insert(oneof, index));
+                if let Some(earlier) = earlier.filter(|earlier| *earlier != index) {
+                    by_field.remove(&earlier);
                 }
                 self.budget.spend(size_of::<Raw<'_>>())?;
-                by_column.entry(place).or_default().push(raw);
+                by_field.entry(index).or_default().push(raw);
             }
         }
-        Ok(by_column)
+        Ok(by_field)
     }
 
     /// The key of a map's entry, and the occurrences of its value.
@@ -184,27 +185,29 @@ impl Decoder {
         mut fields: Map<String, Value>,
         depth: usize,
     ) -> Result<Value> {
-        let mut text = |name: &str| match fields.remove(name) {
-            Some(Value::String(text)) => text,
+        let mut take_text = |name: &str| match fields.remove(name) {
+            Some(Value::String(take_text)) => take_text,
             _ => String::new(),
         };
-        let url = text("typeUrl");
-        let base64 = text("value");
+        let url = take_text("typeUrl");
+        let base64 = take_text("value");
         if url.is_empty() && base64.is_empty() {
             return Ok(Value::Object(Map::new()));
         }
 
-        let packed = scope.packed_type(&url);
+        let packed_type = scope.packed_type(&url);
         let mut object = Map::from_iter([("@type".to_owned(), url.into())]);
-        let value = match (packed, STANDARD.decode(&base64)) {
-            (Some(packed), Ok(bytes)) => self.message(packed, &[Raw::Bytes(&bytes)], depth + 1)?,
+        let value = match (packed_type, STANDARD.decode(&base64)) {
+            (Some(packed_type), Ok(bytes)) => {
+                self.message(packed_type, &[Raw::Bytes(&bytes)], depth + 1)?
+            }
             _ => base64.into(),
         };
         // The fields of an ordinary message stand beside `@type`. A well-known type with a special
         // form, or the base64, goes under `value`.
         match value {
             Value::Object(members)
-                if packed.is_some_and(|packed| packed.table().special.is_none()) =>
+                if packed_type.is_some_and(|packed_type| packed_type.table().special.is_none()) =>
             {
                 object.extend(members);
             }
@@ -241,10 +244,10 @@ pub(super) const fn zigzag(bits: u64) -> i64 {
 }
 
 /// Whether a value has the wire type of its field. Otherwise it counts as an unknown field.
-fn fits(column: &Column, raw: Raw<'_>) -> bool {
+fn fits(field_info: &FieldInfo, raw: Raw<'_>) -> bool {
     match raw {
-        Raw::Bytes(_) if column.is_repeated => true,
-        _ => column.key.is_none() && column.kind.arrives_as(raw),
+        Raw::Bytes(_) if field_info.is_repeated => true,
+        _ => field_info.map_key.is_none() && field_info.kind.arrives_as(raw),
     }
 }
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::{Map, Value};
 
 use super::names::{Kind, Scope};
-use super::table::{Column, Special};
+use super::table::{FieldInfo, Special};
 use super::tree::Scalar;
 use super::wire::Raw;
 use super::{Result, invalid, time};
@@ -39,7 +39,7 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
     }
 
     // Encodes a timestamp or a duration, or fails with a description of the wanted text.
-    let moment = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
+    let encode_seconds_and_nanos = |parsed: Option<(i64, i64)>, wanted: &str| match parsed {
         Some((seconds, nanos)) => {
             fields(scope, vec![("seconds", &seconds.into()), ("nanos", &nanos.into())], depth)
         }
@@ -64,13 +64,14 @@ fn message(scope: Scope<'_>, value: &Value, depth: usize) -> Result<Vec<u8>> {
             any(scope, object, depth)
         }
         (_, Value::Object(object)) => fields(scope, members(object), depth),
-        (Some(Special::Timestamp), _) => moment(
+        (Some(Special::Timestamp), _) => encode_seconds_and_nanos(
             value.as_str().and_then(time::parse_timestamp),
             "a time like 2025-01-31T12:00:00Z",
         ),
-        (Some(Special::Duration), _) => {
-            moment(value.as_str().and_then(time::parse_duration), "a duration like 1.5s")
-        }
+        (Some(Special::Duration), _) => encode_seconds_and_nanos(
+            value.as_str().and_then(time::parse_duration),
+            "a duration like 1.5s",
+        ),
         (Some(Special::FieldMask), Value::String(text)) => {
             let paths = text.split(',').filter(|path| !path.is_empty()).map(snake_case).collect();
             fields(scope, vec![("paths", &paths)], depth)
@@ -125,38 +126,37 @@ fn any(scope: Scope<'_>, object: &Map<String, Value>, depth: usize) -> Result<Ve
 
 /// Encodes the members of a JSON object in the order of their Protobuf field numbers.
 fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Result<Vec<u8>> {
-    // The table has a column for each field of the message. `chosen` has the member that was given
-    // for each oneof.
+    // `given` has the values by field number, and `chosen` the member given for each oneof.
     let table = scope.table();
     let mut given = BTreeMap::new();
     let mut chosen = HashMap::new();
     for (name, value) in members {
-        let Some(column) = table.column_named(name) else {
+        let Some(field_info) = table.field_named(name) else {
             return invalid(format!("'{}' has no field '{name:.100}'", scope.full_name()));
         };
         // Null means that the field is not set, except in a type that can hold null.
-        if value.is_null() && !holds_null(scope, column) {
+        if value.is_null() && !holds_null(scope, field_info) {
             continue;
         }
-        if given.insert(column.number, (column, value)).is_some() {
-            return invalid(format!("the field '{}' is given twice", column.name));
+        if given.insert(field_info.number, (field_info, value)).is_some() {
+            return invalid(format!("the field '{}' is given twice", field_info.name));
         }
-        if let Some(other) = column.oneof.and_then(|oneof| chosen.insert(oneof, name)) {
+        if let Some(other) = field_info.oneof.and_then(|oneof| chosen.insert(oneof, name)) {
             return invalid(format!(
                 "'{other}' and '{name}' are in one oneof: give only one of them"
             ));
         }
     }
 
-    let mut required = table.required.iter().map(|place| &table.columns[*place]);
-    if let Some(column) = required.find(|column| !given.contains_key(&column.number)) {
-        return invalid(format!("the required field '{}' is missing", column.name));
+    let mut required = table.required.iter().map(|place| &table.fields[*place]);
+    if let Some(field_info) = required.find(|field_info| !given.contains_key(&field_info.number)) {
+        return invalid(format!("the required field '{}' is missing", field_info.name));
     }
 
     let mut out = Vec::new();
-    for (column, value) in given.into_values() {
-        field(scope, column, value, depth, &mut out).map_err(|error| SchemaError {
-            message: format!("in '{}': {error}", column.name),
+    for (field_info, value) in given.into_values() {
+        field(scope, field_info, value, depth, &mut out).map_err(|error| SchemaError {
+            message: format!("in '{}': {error}", field_info.name),
             ..error
         })?;
     }
@@ -164,49 +164,50 @@ fn fields(scope: Scope<'_>, members: Vec<(&str, &Value)>, depth: usize) -> Resul
 }
 
 /// Whether `null` is a value of this field. For all others it means that the field is absent.
-fn holds_null(scope: Scope<'_>, column: &Column) -> bool {
-    let (Kind::Enum(id) | Kind::Message(id)) = column.kind else { return false };
+fn holds_null(scope: Scope<'_>, field_info: &FieldInfo) -> bool {
+    let (Kind::Enum(id) | Kind::Message(id)) = field_info.kind else { return false };
     let special = scope.at(id).table().special;
-    !column.is_repeated && matches!(special, Some(Special::Value | Special::NullValue))
+    !field_info.is_repeated && matches!(special, Some(Special::Value | Special::NullValue))
 }
 
-/// Appends the field that `column` describes, with its number: a map's entries, a list's elements,
-/// or a single value. A zero is left out unless the field has presence, as an `optional` one has.
+/// Appends the field that `field_info` describes, with its number: a map's entries, a list's
+/// elements, or a single value. A zero is left out unless the field has presence, as an `optional`
+/// one has.
 fn field(
     scope: Scope<'_>,
-    column: &Column,
+    field_info: &FieldInfo,
     value: &Value,
     depth: usize,
     out: &mut Vec<u8>,
 ) -> Result<()> {
     let mut put = |raw: Raw<'_>| match raw {
-        Raw::Bytes(bytes) if column.is_group => Raw::Group(bytes).put(column.number, out),
-        raw => raw.put(column.number, out),
+        Raw::Bytes(bytes) if field_info.is_group => Raw::Group(bytes).put(field_info.number, out),
+        raw => raw.put(field_info.number, out),
     };
 
     let mut buffer = Vec::new();
-    if let Some(key_type) = column.key {
+    if let Some(key_type) = field_info.map_key {
         // A map is a repeated message with the key as field 1 and the value as field 2.
         let Value::Object(entries) = value else { return expected("an object", value) };
         for (key, value) in entries {
             let mut entry = Vec::new();
             scalar(key_type, &key.as_str().into(), &mut buffer)?.put(1, &mut entry);
-            single(scope, column.kind, value, depth + 1, &mut buffer)?.put(2, &mut entry);
+            single(scope, field_info.kind, value, depth + 1, &mut buffer)?.put(2, &mut entry);
             put(Raw::Bytes(&entry));
         }
-    } else if column.is_repeated {
+    } else if field_info.is_repeated {
         let Value::Array(elements) = value else { return expected("an array", value) };
         let mut packed = Vec::new();
         for element in elements {
-            let raw = single(scope, column.kind, element, depth + 1, &mut buffer)?;
-            if column.is_packed { raw.put_bare(&mut packed) } else { put(raw) }
+            let raw = single(scope, field_info.kind, element, depth + 1, &mut buffer)?;
+            if field_info.is_packed { raw.put_bare(&mut packed) } else { put(raw) }
         }
         if !packed.is_empty() {
             put(Raw::Bytes(&packed));
         }
     } else {
-        let raw = single(scope, column.kind, value, depth, &mut buffer)?;
-        if column.has_presence || raw != column.kind.zero() {
+        let raw = single(scope, field_info.kind, value, depth, &mut buffer)?;
+        if field_info.has_presence || raw != field_info.kind.zero() {
             put(raw);
         }
     }
@@ -229,7 +230,8 @@ fn single<'a>(
             let number = value.as_str().and_then(|name| declared.constant_number(name));
             // A constant is given by its name or by its number. The only constant of
             // `google.protobuf.NullValue`, 0, may also be given as null.
-            match number.or_else(|| whole(value)?.try_into().ok()).or(is_null.then_some(0)) {
+            let number = number.or_else(|| read_integer(value)?.try_into().ok());
+            match number.or(is_null.then_some(0)) {
                 Some(number) => Ok(Raw::int(number)),
                 None => expected(&format!("a constant of '{}'", declared.full_name()), value),
             }
@@ -244,11 +246,11 @@ fn single<'a>(
 
 /// Converts `value` to the wire form of a scalar type. `buffer` holds decoded `bytes`.
 fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Result<Raw<'a>> {
-    // `whole` reads an integer from a JSON number or a string.
-    let int32 = || i32::try_from(whole(value)?).ok();
-    let int64 = || i64::try_from(whole(value)?).ok();
-    let uint32 = || u32::try_from(whole(value)?).ok();
-    let uint64 = || u64::try_from(whole(value)?).ok();
+    // An integer may be given as a JSON number or as a string.
+    let int32 = || i32::try_from(read_integer(value)?).ok();
+    let int64 = || i64::try_from(read_integer(value)?).ok();
+    let uint32 = || u32::try_from(read_integer(value)?).ok();
+    let uint64 = || u64::try_from(read_integer(value)?).ok();
     let zigzag = |number: i64| Raw::Varint(((number << 1) ^ (number >> 63)) as u64);
 
     let raw = match scalar {
@@ -282,7 +284,7 @@ fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Resu
 }
 
 /// A whole number, also as a string or with an exponent. A float from 2^53 on may lack digits, and is refused.
-fn whole(value: &Value) -> Option<i128> {
+fn read_integer(value: &Value) -> Option<i128> {
     let exact = match value {
         Value::String(text) => text.parse().ok(),
         _ => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
@@ -315,7 +317,7 @@ mod tests {
 
     #[test]
     fn an_integer_is_never_rounded() {
-        let read = |json: &str| whole(&serde_json::from_str::<Value>(json).unwrap());
+        let read = |json: &str| read_integer(&serde_json::from_str::<Value>(json).unwrap());
         assert_eq!(read("9007199254740993"), Some(9_007_199_254_740_993));
         assert_eq!((read("9007199254740993.0"), read("1e3")), (None, Some(1_000)));
     }

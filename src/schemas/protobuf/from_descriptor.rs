@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use super::bundled::{RangeEnd, enum_proto, field_proto, file_proto, message_proto};
 use super::cursor::Cursor;
 use super::option_bytes::{self, Owner};
 use super::outline::NESTING_MAX;
@@ -22,30 +23,30 @@ const TYPE_GROUP: i32 = 10;
 /// Converts a serialized `FileDescriptorProto`. `reading` says whether to read it as `protoc` does
 /// (`Exact`), or as Confluent's registry does (`Former`).
 pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
-    // The numbers are those of the fields of `FileDescriptorProto`: 2 is the package, 3 the
-    // imports, 10 and 11 the public and the weak ones, and 12 the syntax.
     let fields = Fields::read(bytes)?;
-    let syntax = match fields.text(12)?.as_deref() {
+    let syntax = match fields.text(file_proto::SYNTAX)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
         Some("proto3") => Some(Syntax::Proto3),
         _ => None,
     };
     let is_proto3 = syntax == Some(Syntax::Proto3);
-    let has_package = fields.text(2)?.is_some_and(|package| !package.is_empty());
-    let package = if has_package { name(&fields, 2)? } else { String::new() };
+    let has_package = fields.text(file_proto::PACKAGE)?.is_some_and(|package| !package.is_empty());
+    let package = if has_package { name(&fields, file_proto::PACKAGE)? } else { String::new() };
     let scope = if has_package { format!(".{package}") } else { String::new() };
 
     // Public and weak imports are indexes into the list of all imports, and are taken out of it.
-    let mut paths =
-        fields.all(3).map(|path| wire::text(path).map(Some)).collect::<Result<Vec<_>>>()?;
+    let mut paths = fields
+        .all(file_proto::DEPENDENCY)
+        .map(|path| wire::text(path).map(Some))
+        .collect::<Result<Vec<_>>>()?;
     let mut take_paths = |list: i32| -> Result<Vec<String>> {
         let indexes = sorted_indexes(&fields, list)?.into_iter();
         Ok(indexes.filter_map(|index| paths.get_mut(index)?.take()).collect())
     };
-    let public_imports = take_paths(10)?;
+    let public_imports = take_paths(file_proto::PUBLIC_DEPENDENCY)?;
     // Confluent's registry drops weak imports. In an exact reading they stay as ordinary ones.
     if reading == Reading::Former {
-        take_paths(11)?;
+        take_paths(file_proto::WEAK_DEPENDENCY)?;
     }
 
     Ok(File {
@@ -53,11 +54,13 @@ pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
         package,
         imports: paths.into_iter().flatten().collect(),
         public_imports,
-        options: option_bytes::read(Owner::File, &fields.merged(8))?,
-        messages: each(&fields, 4, |part| message(part, is_proto3, reading, &scope, 1))?,
-        enums: each(&fields, 5, enumeration)?,
-        extends: extends(&fields, 7, is_proto3)?,
-        services: each(&fields, 6, service)?,
+        options: option_bytes::read(Owner::File, &fields.merged(file_proto::OPTIONS))?,
+        messages: each(&fields, file_proto::MESSAGE_TYPE, |part| {
+            message(part, is_proto3, reading, &scope, 1)
+        })?,
+        enums: each(&fields, file_proto::ENUM_TYPE, enumeration)?,
+        extends: extends(&fields, file_proto::EXTENSION, is_proto3)?,
+        services: each(&fields, file_proto::SERVICE, service)?,
     })
 }
 
@@ -98,9 +101,7 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
 }
 
 /// Converts a message descriptor. `scope` is the full name of the message's parent, with a leading
-/// dot. The numbers in the calls are those of the fields of `DescriptorProto` in
-/// `descriptor.proto`. Only the last argument of `reserved` and `range` is not: its 1 says that a
-/// range's end is exclusive.
+/// dot. `depth` is the level at which the message is nested.
 fn message(
     fields: &Fields<'_>,
     is_proto3: bool,
@@ -112,25 +113,31 @@ fn message(
         return invalid(format!("messages are nested more than {NESTING_MAX} deep"));
     }
 
-    let own_name = name(fields, 1)?;
+    let own_name = name(fields, message_proto::NAME)?;
     // Truncates the names: an overlong one is refused later, and must not be copied for each nested message.
     let scope = format!("{scope:.600}.{own_name:.600}");
     let mut message = Message {
         name: own_name,
-        options: option_bytes::read(Owner::Message, &fields.merged(7))?,
-        reserved: reserved(fields, 9, 1)?,
-        fields: each(fields, 2, |part| field(part, is_proto3))?,
-        oneofs: each(fields, 8, |part| {
-            let options = option_bytes::read(Owner::Oneof, &part.merged(2))?;
-            Ok(Oneof { name: name(part, 1)?, options })
+        options: option_bytes::read(Owner::Message, &fields.merged(message_proto::OPTIONS))?,
+        reserved: reserved(fields, message_proto::RESERVED_RANGE, RangeEnd::Exclusive)?,
+        fields: each(fields, message_proto::FIELD, |part| field(part, is_proto3))?,
+        oneofs: each(fields, message_proto::ONEOF_DECL, |part| {
+            let options =
+                option_bytes::read(Owner::Oneof, &part.merged(message_proto::ONEOF_OPTIONS))?;
+            Ok(Oneof { name: name(part, message_proto::ONEOF_NAME)?, options })
         })?,
-        extension_ranges: each(fields, 5, |part| {
-            let options = option_bytes::read(Owner::ExtensionRange, &part.merged(3))?;
-            Ok(ExtensionRanges { ranges: vec![range(part, 1)?], options })
+        extension_ranges: each(fields, message_proto::EXTENSION_RANGE, |part| {
+            let options = option_bytes::read(
+                Owner::ExtensionRange,
+                &part.merged(message_proto::EXTENSION_RANGE_OPTIONS),
+            )?;
+            Ok(ExtensionRanges { ranges: vec![range(part, RangeEnd::Exclusive)?], options })
         })?,
-        extends: extends(fields, 6, is_proto3)?,
-        messages: each(fields, 3, |part| message(part, is_proto3, reading, &scope, depth + 1))?,
-        enums: each(fields, 4, enumeration)?,
+        extends: extends(fields, message_proto::EXTENSION, is_proto3)?,
+        messages: each(fields, message_proto::NESTED_TYPE, |part| {
+            message(part, is_proto3, reading, &scope, depth + 1)
+        })?,
+        enums: each(fields, message_proto::ENUM_TYPE, enumeration)?,
     };
 
     let orphan = message
@@ -142,7 +149,9 @@ fn message(
     }
     // Confluent's registry makes plain messages of groups, so only the exact reading restores them.
     if reading == Reading::Exact && !is_proto3 {
-        let is_group = each(fields, 2, |part| Ok(part.int(5) == Some(TYPE_GROUP)))?;
+        let is_group = each(fields, message_proto::FIELD, |part| {
+            Ok(part.int(field_proto::TYPE) == Some(TYPE_GROUP))
+        })?;
         restore_groups(&mut message, &scope, &is_group);
     }
     Ok(Arc::new(message))
@@ -164,25 +173,26 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
         .map(|(field, _)| field)
         .collect();
     // Each group field by the full name of its type.
-    let places: HashMap<String, usize> =
+    let index_by_type: HashMap<String, usize> =
         groups.iter().enumerate().map(|(index, field)| (field.kind.text(), index)).collect();
 
     // Move bodies from the end, past map entries, which no record names.
-    let mut entries = Vec::new();
+    let mut map_entries = Vec::new();
     while let Some(body) = message.messages.pop() {
-        let field = places.get(&format!("{scope}.{}", body.name)).map(|index| &mut groups[*index]);
+        let field =
+            index_by_type.get(&format!("{scope}.{}", body.name)).map(|index| &mut groups[*index]);
         // In a `.proto` text, a group field's name is derived from the group's name.
         let is_capital = body.name.starts_with(|first: char| first.is_ascii_uppercase());
         match field.filter(|field| is_capital && field.name == body.name.to_ascii_lowercase()) {
             Some(field) => field.kind = Type::Group(body),
-            None if body.map_key().is_some() => entries.push(body),
+            None if body.map_key().is_some() => map_entries.push(body),
             None => {
                 message.messages.push(body);
                 break;
             }
         }
     }
-    message.messages.extend(entries.into_iter().rev());
+    message.messages.extend(map_entries.into_iter().rev());
 
     for field in groups.into_iter().filter(|field| field.group().is_none()) {
         let encoding = ("message_encoding".to_owned(), Literal::Word("DELIMITED".to_owned()));
@@ -194,67 +204,63 @@ fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
 /// Converts a field descriptor. Its default and its JSON name become options, as in a `.proto`
 /// text.
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
-    // The numbers are those of the fields of `FieldDescriptorProto`: 4 is the label, 5 the type, 6
-    // the type's name, 7 the default, 8 the options, 9 the oneof, 10 the JSON name, and 17
-    // `proto3_optional`.
-    let kind = match fields.int(5).and_then(Scalar::from_type_number) {
+    let kind = match fields.int(field_proto::TYPE).and_then(Scalar::from_type_number) {
         Some(scalar) => Type::Scalar(scalar),
-        None => Type::Named(name(fields, 6)?),
+        None => Type::Named(name(fields, field_proto::TYPE_NAME)?),
     };
 
-    let mut options = option_bytes::read(Owner::Field, &fields.merged(8))?;
-    if let Some(default) = fields.text(7)?
+    let mut options = option_bytes::read(Owner::Field, &fields.merged(field_proto::OPTIONS))?;
+    if let Some(default) = fields.text(field_proto::DEFAULT_VALUE)?
         && !is_proto3
     {
-        // A descriptor has a `bytes` default with C's escapes, so parse it as a string literal.
-        let default = match kind {
-            Type::Scalar(Scalar::Bytes) => {
-                Cursor::new(&format!("\"{default}\""), 0, Reading::Exact).string_value()?
+        let default = if matches!(kind, Type::Scalar(Scalar::Bytes)) {
+            // A descriptor has a `bytes` default with C's escapes, so parse it as a string literal.
+            match Cursor::new(&format!("\"{default}\""), 0, Reading::Exact).string_value()? {
+                // Bytes are printed with escapes, which `protoc` and Confluent's registry read
+                // alike.
+                Literal::Text(text) => Literal::Bytes(text.into_bytes()),
+                literal => literal,
             }
-            _ => Literal::Text(default),
-        };
-        // A `bytes` default is printed with escapes, which `protoc` and Confluent's registry read in the same way.
-        let default = match (&kind, default) {
-            (Type::Scalar(Scalar::Bytes), Literal::Text(text)) => Literal::Bytes(text.into_bytes()),
-            (_, default) => default,
+        } else {
+            Literal::Text(default)
         };
         options.push(Setting::plain("default", default));
     }
-    if let Some(json_name) = fields.text(10)? {
+    if let Some(json_name) = fields.text(field_proto::JSON_NAME)? {
         options.push(Setting::plain("json_name", Literal::Text(json_name)));
     }
 
     // The oneof of a proto3 `optional` field is synthetic, and does not appear in a text.
-    let is_optional = fields.flag(17);
-    let oneof = if is_optional { None } else { fields.int(9) };
+    let is_optional = fields.flag(field_proto::PROTO3_OPTIONAL);
+    let oneof = if is_optional { None } else { fields.int(field_proto::ONEOF_INDEX) };
     let label = if oneof.is_some() {
         None
     } else {
-        Label::from_descriptor(fields.int(4), is_proto3, is_optional)
+        Label::from_descriptor(fields.int(field_proto::LABEL), is_proto3, is_optional)
     };
     Ok(Field {
         label,
         kind,
-        name: name(fields, 1)?,
-        number: fields.int(3).unwrap_or(0),
+        name: name(fields, field_proto::NAME)?,
+        number: fields.int(field_proto::NUMBER).unwrap_or(0),
         // A negative index becomes one that no oneof has, which `message` then refuses.
         oneof: oneof.map(|index| usize::try_from(index).unwrap_or(usize::MAX)),
         options,
     })
 }
 
-/// Reads a number range. `beyond` is 1 in messages, where the end is exclusive, and 0 in enums.
-fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
+/// Reads a number range.
+fn range(fields: &Fields<'_>, range_end: RangeEnd) -> Result<Range> {
     let (Some(first), Some(end)) = (fields.int(1), fields.int(2)) else {
         return invalid("a range lacks its start or its end");
     };
-    Ok(Range::new(first, end.saturating_sub(beyond)))
+    Ok(Range::new(first, end.saturating_sub(range_end as i32)))
 }
 
 /// Reads the reserved ranges from field `list`, and the reserved names from the next field.
-fn reserved(fields: &Fields<'_>, list: i32, beyond: i32) -> Result<Vec<Vec<Reserved>>> {
+fn reserved(fields: &Fields<'_>, list: i32, range_end: RangeEnd) -> Result<Vec<Vec<Reserved>>> {
     let mut statements =
-        each(fields, list, |part| Ok(vec![Reserved::Numbers(range(part, beyond)?)]))?;
+        each(fields, list, |part| Ok(vec![Reserved::Numbers(range(part, range_end)?)]))?;
     for name in fields.all(list + 1) {
         statements.push(vec![Reserved::Name(wire::text(name)?)]);
     }
@@ -280,8 +286,8 @@ fn enumeration(fields: &Fields<'_>) -> Result<Arc<Enum>> {
     Ok(Arc::new(Enum {
         name: name(fields, 1)?,
         options: option_bytes::read(Owner::Enum, &fields.merged(3))?,
-        reserved: reserved(fields, 4, 0)?,
-        constants: each(fields, 2, |part| {
+        reserved: reserved(fields, enum_proto::RESERVED_RANGE, RangeEnd::Inclusive)?,
+        constants: each(fields, enum_proto::VALUE, |part| {
             let options = option_bytes::read(Owner::Constant, &part.merged(3))?;
             Ok(Constant { name: name(part, 1)?, number: part.int(2).unwrap_or(0), options })
         })?,

@@ -10,6 +10,7 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto,
 };
 
+use super::bundled::{enum_proto, file_proto, message_proto};
 use super::cursor::{error_at, is_word_byte};
 use super::outline::{self, Outline, Statement};
 use super::tree::{
@@ -24,7 +25,7 @@ use crate::Strictness;
 /// declarations as a descriptor, and each gets back its options and strings by its position.
 ///
 /// A *path* leads to an element of the descriptor, as in `SourceCodeInfo`: by a field number of
-/// `descriptor.proto`, then an index in that list, and so on. `step` appends such a pair.
+/// `descriptor.proto`, then an index in that list, and so on. `element_path` appends such a pair.
 pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
     let outline = outline::read(text, strictness, reading)?;
     let mut parsed = protox_parse::parse("", &outline.skeleton).map_err(|error| {
@@ -37,8 +38,8 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
 
     let declared = if builder.is_proto3 { Syntax::Proto3 } else { Syntax::Proto2 };
     let mut file = File {
-        // The syntax is kept only if the text has a `syntax` statement, which is field 12.
-        syntax: builder.span(&[12]).is_some().then_some(declared),
+        // The syntax is kept only if the text has a `syntax` statement.
+        syntax: builder.span(&[file_proto::SYNTAX]).is_some().then_some(declared),
         package: parsed.package().to_owned(),
         options: take(&mut builder.outline.options),
         ..File::default()
@@ -47,7 +48,9 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
     // The outline has the real text of each import. Public ones are taken out of the list by index.
     let mut paths = Vec::new();
     for index in 0..parsed.dependency.len() {
-        paths.push(builder.statement(&step(&[], 3, index))?.strings.pop());
+        paths.push(
+            builder.statement(&element_path(&[], file_proto::DEPENDENCY, index))?.strings.pop(),
+        );
     }
     let mut take_path = |index: &i32| paths.get_mut(usize::try_from(*index).ok()?)?.take();
     file.public_imports = parsed.public_dependency.iter().filter_map(&mut take_path).collect();
@@ -62,18 +65,19 @@ pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Resu
 
     // The parser lists the bodies of groups among the messages. A group in an `extend` takes its
     // body out of `nested`, and the plain messages remain.
-    let mut nested = builder.nested(&[], 4, &parsed.message_type)?;
-    file.extends = builder.extends(&[], 7, &parsed.extension, &mut nested)?;
+    let mut nested = builder.nested(&[], file_proto::MESSAGE_TYPE, &parsed.message_type)?;
+    file.extends = builder.extends(&[], file_proto::EXTENSION, &parsed.extension, &mut nested)?;
     file.messages = nested.declared.into_values().collect();
-    file.enums = builder.enums(&[], 5, &parsed.enum_type)?;
+    file.enums = builder.enums(&[], file_proto::ENUM_TYPE, &parsed.enum_type)?;
     for (index, service) in parsed.service.iter().enumerate() {
-        file.services.push(builder.service(&step(&[], 6, index), service)?);
+        file.services
+            .push(builder.service(&element_path(&[], file_proto::SERVICE, index), service)?);
     }
     Ok(file)
 }
 
 /// The path of an element of a list. `field` is the number of that list in `descriptor.proto`.
-fn step(path: &[i32], field: i32, index: usize) -> Vec<i32> {
+fn element_path(path: &[i32], field: i32, index: usize) -> Vec<i32> {
     [path, &[field, i32::try_from(index).unwrap_or(i32::MAX)]].concat()
 }
 
@@ -134,7 +138,7 @@ impl Builder {
             if message.options.is_some() {
                 map_entries.push(message);
             } else {
-                let path = step(path, list, index);
+                let path = element_path(path, list, index);
                 declared.insert(self.statement_index(&path)?, self.message(&path, message)?);
             }
         }
@@ -142,24 +146,37 @@ impl Builder {
     }
 
     /// Converts the message at `path`, and adds the options that the outline has kept for it. A
-    /// path alternates field numbers of `descriptor.proto` and indexes, and the numbers in the
-    /// calls below are those of the fields of `DescriptorProto`.
+    /// path alternates field numbers of `descriptor.proto` and indexes.
     fn message(&mut self, path: &[i32], parsed: &DescriptorProto) -> Result<Arc<Message>> {
         // The nested messages include the bodies of groups and the entries of maps. The fields take
         // these out again, and the plain messages remain.
-        let mut nested = self.nested(path, 3, &parsed.nested_type)?;
+        let mut nested = self.nested(path, message_proto::NESTED_TYPE, &parsed.nested_type)?;
         // A descriptor's ranges exclude their ends, and those of a text include them.
         let ranges = parsed.reserved_range.iter().map(|range| (range.start(), range.end() - 1));
         let mut message = Message {
             name: parsed.name().to_owned(),
             options: self.inner_options(path)?,
-            reserved: self.reserved(path, 9, ranges.collect(), parsed.reserved_name.len())?,
-            extends: self.extends(path, 6, &parsed.extension, &mut nested)?,
-            enums: self.enums(path, 4, &parsed.enum_type)?,
+            reserved: self.reserved(
+                path,
+                message_proto::RESERVED_RANGE,
+                ranges.collect(),
+                parsed.reserved_name.len(),
+            )?,
+            extends: self.extends(
+                path,
+                message_proto::EXTENSION,
+                &parsed.extension,
+                &mut nested,
+            )?,
+            enums: self.enums(path, message_proto::ENUM_TYPE, &parsed.enum_type)?,
             ..Message::default()
         };
         for (index, field) in parsed.field.iter().enumerate() {
-            message.fields.push(self.field(&step(path, 2, index), field, &mut nested)?);
+            message.fields.push(self.field(
+                &element_path(path, message_proto::FIELD, index),
+                field,
+                &mut nested,
+            )?);
         }
         message.messages = nested.declared.into_values().collect();
 
@@ -172,14 +189,15 @@ impl Builder {
             .max()
             .map_or(0, |index| index + 1);
         for (index, oneof) in parsed.oneof_decl.iter().take(count).enumerate() {
-            let options = self.inner_options(&step(path, 8, index))?;
+            let options =
+                self.inner_options(&element_path(path, message_proto::ONEOF_DECL, index))?;
             message.oneofs.push(Oneof { name: oneof.name().to_owned(), options });
         }
 
         // One `extensions` statement can have several ranges, which share its options.
         let mut statements = BTreeMap::new();
         for (index, range) in parsed.extension_range.iter().enumerate() {
-            let path = step(path, 5, index);
+            let path = element_path(path, message_proto::EXTENSION_RANGE, index);
             let options = take(&mut self.statement(&path)?.options);
             statements
                 .entry(self.statement_index(&path)?)
@@ -199,21 +217,22 @@ impl Builder {
         parsed: &FieldDescriptorProto,
         nested: &mut Nested<'_>,
     ) -> Result<Field> {
-        let plain =
+        let plain_type =
             |field: &FieldDescriptorProto| match field.r#type.and_then(Scalar::from_type_number) {
                 Some(scalar) => Type::Scalar(scalar),
                 None => Type::Named(field.type_name().to_owned()),
             };
-        // The parser resolves no names, so only a map has the type `Message`.
+        // The parser resolves no names, so a field that names a message has no `type` yet. The type
+        // `Message` therefore marks a map. Map entries are declared in the order of their fields.
         let kind = if parsed.r#type == Some(ParsedType::Group as i32) {
             nested.declared.remove(&self.statement_index(path)?).map(Type::Group)
         } else if parsed.r#type == Some(ParsedType::Message as i32) {
             nested.map_entries.next().and_then(|entry| {
                 let [key, value] = entry.field.as_slice() else { return None };
-                Some(Type::Map(Scalar::from_type_number(key.r#type?)?, Box::new(plain(value))))
+                Some(Type::Map(Scalar::from_type_number(key.r#type?)?, Box::new(plain_type(value))))
             })
         } else {
-            Some(plain(parsed))
+            Some(plain_type(parsed))
         };
         let name = parsed.name().to_owned();
         let Some(kind) = kind else { return invalid(format!("the field '{name}' has no type")) };
@@ -251,12 +270,12 @@ impl Builder {
     ) -> Result<Vec<Vec<Reserved>>> {
         let mut statements: BTreeMap<usize, Vec<Reserved>> = BTreeMap::new();
         for (index, (first, last)) in ranges.into_iter().enumerate() {
-            let path = step(path, list, index);
+            let path = element_path(path, list, index);
             let range = Reserved::Numbers(self.range(&path, first, last));
             statements.entry(self.statement_index(&path)?).or_default().push(range);
         }
         for index in 0..names {
-            let statement = self.statement_index(&step(path, list + 1, index))?;
+            let statement = self.statement_index(&element_path(path, list + 1, index))?;
             let strings = take(&mut self.outline.statements[statement].strings);
             statements
                 .entry(statement)
@@ -278,7 +297,7 @@ impl Builder {
         let mut extends = Vec::new();
         let mut places = HashMap::new();
         for (index, parsed) in fields.iter().enumerate() {
-            let path = step(path, list, index);
+            let path = element_path(path, list, index);
             let place = *places.entry(self.statement(&path)?.parent).or_insert_with(|| {
                 extends.push(Extend { target: parsed.extendee().to_owned(), fields: Vec::new() });
                 extends.len() - 1
@@ -289,9 +308,8 @@ impl Builder {
     }
 
     /// Converts the enums that the file or message at `path` declares. `list` is the number of the
-    /// field of its descriptor that has them. In an enum's descriptor, field 2 has the constants
-    /// and field 4 the reserved ranges. Options come from the outline, as the parser never saw
-    /// them.
+    /// field of its descriptor that has them. Options come from the outline, as the parser never
+    /// saw them.
     fn enums(
         &mut self,
         path: &[i32],
@@ -300,10 +318,12 @@ impl Builder {
     ) -> Result<Vec<Arc<Enum>>> {
         let mut result = Vec::new();
         for (index, parsed) in enums.iter().enumerate() {
-            let path = step(path, list, index);
+            let path = element_path(path, list, index);
             let mut constants = Vec::new();
             for (index, constant) in parsed.value.iter().enumerate() {
-                let options = take(&mut self.statement(&step(&path, 2, index))?.options);
+                let options = take(
+                    &mut self.statement(&element_path(&path, enum_proto::VALUE, index))?.options,
+                );
                 constants.push(Constant {
                     name: constant.name().to_owned(),
                     number: constant.number(),
@@ -316,7 +336,12 @@ impl Builder {
             result.push(Arc::new(Enum {
                 name: parsed.name().to_owned(),
                 options: self.inner_options(&path)?,
-                reserved: self.reserved(&path, 4, ranges.collect(), parsed.reserved_name.len())?,
+                reserved: self.reserved(
+                    &path,
+                    enum_proto::RESERVED_RANGE,
+                    ranges.collect(),
+                    parsed.reserved_name.len(),
+                )?,
                 constants,
             }));
         }
@@ -332,7 +357,7 @@ impl Builder {
                 name: method.name().to_owned(),
                 request: argument(method.input_type(), method.client_streaming()),
                 response: argument(method.output_type(), method.server_streaming()),
-                options: self.inner_options(&step(path, 2, index))?,
+                options: self.inner_options(&element_path(path, 2, index))?,
             });
         }
         Ok(Service { name: parsed.name().to_owned(), options: self.inner_options(path)?, methods })

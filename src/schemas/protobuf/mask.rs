@@ -167,8 +167,8 @@ impl Run<'_, '_> {
         // `pending` begins at the first byte that is neither copied nor dropped.
         let mut input = Input(bytes);
         let mut pending = bytes;
-        // In a second pass, `run` has the outermost message drop the numbers under which another
-        // message, which the record may really be, hides something.
+        // If the record may really be another message, it is masked a second time. The outermost
+        // message then also drops its suspects: the numbers under which that other one hides data.
         let drops_suspects = self.drops_suspects && depth == 0;
         loop {
             let unread_before = input.0.len();
@@ -217,7 +217,7 @@ impl Run<'_, '_> {
 
         self.out.bytes.extend_from_slice(pending);
         // Required fields that were dropped come last, with empty values.
-        if layout.blank.is_empty() { Ok(()) } else { self.out.put_blank(&layout.blank) }
+        if layout.blank.is_empty() { Ok(()) } else { self.out.put_replacement(&layout.blank) }
     }
 
     /// Appends the field `number` with the pseudonym of its value `raw`, which has the type `kind`.
@@ -254,8 +254,8 @@ impl Run<'_, '_> {
         };
 
         hashed.put(number, self.out.bytes);
-        // This appends nothing, and only checks that the output has not grown too much.
-        self.out.put_blank(&[])
+        // An empty replacement only checks that the output has not grown too much.
+        self.out.put_replacement(&[])
     }
 
     /// Appends the masked form of a nested message, after its new length. The length takes the

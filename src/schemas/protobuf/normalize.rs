@@ -49,6 +49,7 @@ fn message(scope: Scope<'_>, declared: &Message) -> Arc<Message> {
     // oneof.
     let mut oneofs = Vec::new();
     let mut new_indexes = HashMap::new();
+    // The fields are sorted already, so the oneofs are met in the wanted order.
     for index in fields.iter_mut().filter_map(|field| field.oneof.as_mut()) {
         let Some(oneof) = declared.oneofs.get(*index) else { continue };
         *index = *new_indexes.entry(*index).or_insert_with(|| {
@@ -185,7 +186,7 @@ fn service(scope: Scope<'_>, declared: &Service) -> Service {
 /// into one.
 pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
     let mut result = Vec::new();
-    let mut parts: HashMap<String, (Scope<'_>, Vec<Literal>)> = HashMap::new();
+    let mut to_merge: HashMap<String, (Scope<'_>, Vec<Literal>)> = HashMap::new();
     for setting in declared {
         let declaration =
             if setting.is_extension { scope.resolve_extension(&setting.name) } else { None };
@@ -203,11 +204,13 @@ pub(super) fn options(scope: Scope<'_>, declared: &[Setting]) -> Vec<Setting> {
         if declaration.extension().is_some_and(Field::is_repeated) {
             result.push(extension(declaration.full_name(), value));
         } else {
-            parts.entry(declaration.full_name()).or_insert((declaration, Vec::new())).1.push(value);
+            let (_, values) =
+                to_merge.entry(declaration.full_name()).or_insert((declaration, Vec::new()));
+            values.push(value);
         }
     }
 
-    for (name, (declaration, values)) in parts {
+    for (name, (declaration, values)) in to_merge {
         let kind =
             declaration.extension().map_or(Kind::Unknown, |field| declaration.kind(&field.kind));
         result.push(extension(name, merge_single(scope, kind, values)));
@@ -238,13 +241,15 @@ fn merge_single(scope: Scope<'_>, kind: Kind, mut values: Vec<Literal>) -> Liter
     let mut merged = Vec::new();
     for (key, values) in by_key {
         // The declaration of the field that the key names.
-        let column = match kind {
-            Kind::Message(id) => scope.at(id).table().column_named(&key),
+        let field_info = match kind {
+            Kind::Message(id) => scope.at(id).table().field_named(&key),
             _ => None,
         };
         // A key that is not declared counts as repeated, so that no value is lost.
-        let value = match column {
-            Some(column) if !column.is_repeated => merge_single(scope, column.kind, values),
+        let value = match field_info {
+            Some(field_info) if !field_info.is_repeated => {
+                merge_single(scope, field_info.kind, values)
+            }
             _ => merge_repeated(values),
         };
         merged.push((key, value));

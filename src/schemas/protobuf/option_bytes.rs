@@ -4,7 +4,7 @@
 //! Options are printed in the order of those declarations.
 
 use super::names::{Kind, Scope};
-use super::table::Column;
+use super::table::FieldInfo;
 use super::tree::{Literal, Scalar, Setting};
 use super::wire::{self, Fields, Raw};
 use super::{Result, bundled, normalize};
@@ -54,17 +54,16 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
         return Ok(options);
     }
 
-    // `message` is the type of the options, such as `FieldOptions`. `meta` is the name of
-    // Confluent's extension of that type, if it has one. That extension has the field number
-    // `META`.
-    let (message, meta) = owner.declarations();
-    for (name, value) in read_entries(message, bytes)? {
+    // Protobuf's own options are the fields of a message such as `FieldOptions`.
+    let (options_message, confluent_extension) = owner.declarations();
+    for (name, value) in read_entries(options_message, bytes)? {
         for element in value.elements() {
             options.push(Setting::plain(&name, element.clone()));
         }
     }
 
-    if let Some(name) = meta {
+    // Confluent's options are one extension of that message, with the field number `META`.
+    if let Some(name) = confluent_extension {
         let bytes = Fields::read(bytes)?.merged(META);
         let entries = read_entries(bundled::scope("confluent.Meta"), &bytes)?;
         if !entries.is_empty() {
@@ -81,29 +80,29 @@ pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
 fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal)>> {
     let fields = Fields::read(bytes)?;
     let mut entries = Vec::new();
-    for column in &message.table().columns {
-        if UNKNOWN_TO_CONFLUENT.contains(&column.name.as_str()) {
+    for field_info in &message.table().fields {
+        if UNKNOWN_TO_CONFLUENT.contains(&field_info.name.as_str()) {
             continue;
         }
         let mut values = Vec::new();
-        for raw in fields.all(column.number).filter(|raw| column.kind.arrives_as(*raw)) {
-            values.extend(read_value(message, column, raw)?);
+        for raw in fields.all(field_info.number).filter(|raw| field_info.kind.arrives_as(*raw)) {
+            values.extend(read_value(message, field_info, raw)?);
         }
         let value = match values.pop() {
             None => continue,
-            Some(last) if column.is_repeated => Literal::List([values, vec![last]].concat()),
+            Some(last) if field_info.is_repeated => Literal::List([values, vec![last]].concat()),
             Some(last) => last,
         };
-        entries.push((column.name.clone(), value));
+        entries.push((field_info.name.clone(), value));
     }
     Ok(entries)
 }
 
-/// Decodes one value of a field of the options message `message`, which `column` describes. Returns
-/// `None` if it has no form as a literal, as an unknown constant of an enum has none.
-fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
-    // A column with a key is a map. Its entry has the key as field 1 and the value as field 2.
-    if column.key.is_some() {
+/// Decodes one value of a field of the options message `message`, which `field_info` describes.
+/// Returns `None` if it has no form as a literal, as an unknown constant of an enum has none.
+fn read_value(message: Scope<'_>, field_info: &FieldInfo, raw: Raw<'_>) -> Result<Option<Literal>> {
+    // The entry of a map has the key as field 1 and the value as field 2.
+    if field_info.map_key.is_some() {
         let fields = Fields::read(raw.bytes())?;
         let key = fields.text(1)?.unwrap_or_default();
         let value = fields.text(2)?.unwrap_or_default();
@@ -120,7 +119,7 @@ fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Optio
         return Ok(Some(Literal::Map(entry)));
     }
 
-    Ok(match column.kind {
+    Ok(match field_info.kind {
         Kind::Scalar(Scalar::String) => Some(Literal::Text(wire::text(raw)?)),
         Kind::Scalar(Scalar::Bool) => Some(Literal::Word((raw.bits() != 0).to_string())),
         Kind::Scalar(_) => Some(Literal::Word((raw.bits() as i32).to_string())),
@@ -165,7 +164,7 @@ fn write_message(message: Scope<'_>, value: &Literal) -> Vec<u8> {
 /// Appends the field `name` of an options message, once for each element of `value`. Unknown
 /// fields, and values that do not fit their field, are left out.
 fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8>) {
-    let Some(column) = message.table().column_named(name) else { return };
+    let Some(field_info) = message.table().field_named(name) else { return };
     // Confluent's registry does not know these options, and so would leave them out.
     if UNKNOWN_TO_CONFLUENT.contains(&name) {
         return;
@@ -173,9 +172,9 @@ fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8
 
     for value in value.elements() {
         let mut bytes = Vec::new();
-        let raw = match (column.kind, value.as_str()) {
-            // A column with a key is a map, and each element is one of its entries.
-            _ if column.key.is_some() => {
+        let raw = match (field_info.kind, value.as_str()) {
+            // Each element of a map is one of its entries.
+            _ if field_info.map_key.is_some() => {
                 for (number, part) in [(1, "key"), (2, "value")] {
                     let text = value.get(part).and_then(Literal::as_str).unwrap_or_default();
                     Raw::Bytes(text.as_bytes()).put(number, &mut bytes);
@@ -193,7 +192,7 @@ fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8
             _ => None,
         };
         if let Some(raw) = raw {
-            raw.put(column.number, out);
+            raw.put(field_info.number, out);
         }
     }
 }

@@ -156,9 +156,10 @@ impl Reader<'_> {
             is_oneof: keyword == "oneof",
             ..Statement::default()
         };
-        // `bytes` is the size of the declaration since its last comma. Each item of a list, such as
-        // the ranges of `reserved`, has the size limit for itself, and counts as an element.
-        let mut bytes = 0;
+        // `item_bytes` is the size of the declaration since its last comma. Each item of a list,
+        // such as the ranges of `reserved`, has the size limit for itself, and counts as an
+        // element.
+        let mut item_bytes = 0;
         let mut commas = 0;
         let mut may_have_options = false;
         loop {
@@ -177,7 +178,7 @@ impl Reader<'_> {
                 Some(b'"' | b'\'') => statement.strings.push(self.string(keyword)?),
                 Some(b',') => {
                     self.cursor.count()?;
-                    bytes = 0;
+                    item_bytes = 0;
                     commas += 1;
                     self.keep_sign();
                 }
@@ -189,13 +190,13 @@ impl Reader<'_> {
                     // range.
                     let is_number = byte.is_ascii_digit() || byte == b'-' || word == "max";
                     may_have_options = is_number && keyword != "reserved";
-                    bytes += word.len();
+                    item_bytes += word.len();
                 }
                 Some(_) => return self.cursor.unexpected("a name, a number or ';'"),
             }
 
-            bytes += 1;
-            if bytes > DECLARATION_BYTES_MAX {
+            item_bytes += 1;
+            if item_bytes > DECLARATION_BYTES_MAX {
                 let message =
                     format!("the declaration has more than {DECLARATION_BYTES_MAX} bytes");
                 return self.cursor.fail(&message);

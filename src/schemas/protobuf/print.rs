@@ -47,7 +47,7 @@ pub(super) fn former(file: &File) -> String {
 
 /// Prints a whole file, with its parts in the order in which Confluent's registry prints them.
 /// `section` prints a line break and then a list of items, at the given level of indentation.
-/// `shown` leaves out custom options other than Confluent's if `extensions` is `Ignore`.
+/// `options_to_print` leaves out custom options other than Confluent's if `extensions` is `Ignore`.
 fn print_file(file: &File, extensions: Extensions, spelling: Spelling) -> String {
     let mut printer = Printer { out: String::new(), depth: 0, extensions, spelling };
     if let Some(syntax) = file.syntax {
@@ -66,7 +66,7 @@ fn print_file(file: &File, extensions: Extensions, spelling: Spelling) -> String
         printer.put(&format!("import {kind}{};\n", quoted(path)));
     });
 
-    printer.section(0, printer.shown(&file.options), Printer::option);
+    printer.section(0, printer.options_to_print(&file.options), Printer::option);
     printer.types(0, &file.messages, &file.enums);
     if extensions == Extensions::Keep {
         printer.section(0, &file.extends, Printer::extend);
@@ -162,7 +162,7 @@ impl Printer {
         };
         self.put(" {");
         self.section(1, &message.reserved, |printer, reserved| printer.reserved(reserved));
-        self.section(1, self.shown(&message.options), Self::option);
+        self.section(1, self.options_to_print(&message.options), Self::option);
         self.section(1, fields_outside_oneofs(false), Self::field);
 
         let oneofs = message
@@ -174,7 +174,7 @@ impl Printer {
             let (groups, fields): (Vec<&Field>, Vec<&Field>) =
                 members.into_iter().partition(|field| field.group().is_some());
             printer.put(&format!("oneof {} {{", oneof.name));
-            printer.section(1, printer.shown(&oneof.options), Self::option);
+            printer.section(1, printer.options_to_print(&oneof.options), Self::option);
             printer.section(1, fields, Self::field);
             printer.section(1, groups, Self::field);
             printer.put("}\n");
@@ -244,7 +244,7 @@ impl Printer {
             for entries in reserved {
                 printer.reserved(entries);
             }
-            for setting in printer.shown(options) {
+            for setting in printer.options_to_print(options) {
                 printer.option(setting);
             }
             for constant in constants {
@@ -261,12 +261,12 @@ impl Printer {
             format!("({}{message})", if *is_stream { "stream " } else { "" })
         };
         self.put(&format!("service {} {{", service.name));
-        self.section(1, self.shown(&service.options), Self::option);
+        self.section(1, self.options_to_print(&service.options), Self::option);
         self.section(1, &service.methods, |printer, method| {
             let request = argument(&method.request);
             let response = argument(&method.response);
             printer.put(&format!("rpc {} {request} returns {response}", method.name));
-            let options = printer.shown(&method.options);
+            let options = printer.options_to_print(&method.options);
             if !options.is_empty() {
                 printer.put(" {");
                 printer.section(1, options, Self::option);
@@ -279,7 +279,7 @@ impl Printer {
 
     /// The options that are printed: all, or with `Extensions::Ignore` all but foreign custom
     /// options.
-    fn shown<'a>(&self, options: &'a [Setting]) -> Vec<&'a Setting> {
+    fn options_to_print<'a>(&self, options: &'a [Setting]) -> Vec<&'a Setting> {
         let is_custom =
             |setting: &Setting| setting.is_extension && !setting.name.starts_with("confluent.");
         let keeps_all = self.extensions == Extensions::Keep;
@@ -293,7 +293,7 @@ impl Printer {
     }
 
     fn options_in_brackets(&mut self, options: &[Setting]) {
-        let options = self.shown(options);
+        let options = self.options_to_print(options);
         if !options.is_empty() {
             self.put(" ");
             self.brackets(&options, |printer, setting| printer.setting(setting));

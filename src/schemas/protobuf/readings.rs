@@ -47,7 +47,7 @@ struct NumberUse {
     /// Whether any version hides it.
     is_hidden: bool,
     /// The messages that it holds in any version.
-    held: Classes,
+    nested_classes: Classes,
 }
 
 /// The messages of all versions, by their class.
@@ -89,10 +89,10 @@ impl Catalog {
                         to_mark.push(class);
                     }
                     // If the field's type is a message, note this class as one that contains it.
-                    if let Some(held) = field.holds.first().map(|held| classes[*held])
-                        && usage.held.insert(held)
+                    if let Some(nested_class) = field.holds.first().map(|&index| classes[index])
+                        && usage.nested_classes.insert(nested_class)
                     {
-                        by_class.entry(held).or_default().holders.push(class);
+                        by_class.entry(nested_class).or_default().holders.push(class);
                     }
                 }
             }
@@ -153,7 +153,12 @@ impl Readings<'_> {
 
     /// Returns the messages with hidden fields that the field `number` may hold, in `message` or in
     /// one of its `rivals`. Returns `None` if any of these hides the number itself.
-    pub(super) fn held(&self, message: usize, rivals: &Classes, number: i32) -> Option<Classes> {
+    pub(super) fn nested_hiding_messages(
+        &self,
+        message: usize,
+        rivals: &Classes,
+        number: i32,
+    ) -> Option<Classes> {
         let own_class = self.traced.classes[self.version][message];
         let mut hiding_messages = Classes::new();
         for id in rivals.iter().chain([&own_class]) {
@@ -165,7 +170,8 @@ impl Readings<'_> {
             if usage.is_hidden {
                 return None;
             }
-            hiding_messages.extend(usage.held.iter().filter(|held| self.catalog.may_hide(**held)));
+            hiding_messages
+                .extend(usage.nested_classes.iter().filter(|id| self.catalog.may_hide(**id)));
         }
         Some(hiding_messages)
     }
@@ -190,18 +196,20 @@ impl Readings<'_> {
         outers: &BTreeSet<(usize, usize)>,
         work: &mut Work,
     ) -> Result<BTreeMap<i32, Classes>, SchemaError> {
-        let beside = outers.iter().flat_map(|&(version, outer)| {
+        let declared_classes = outers.iter().flat_map(|&(version, outer)| {
             declared(&self.outlines[version].0[outer])
                 .iter()
                 .map(move |message| self.traced.classes[version][*message])
         });
 
         let mut hiders = BTreeMap::<i32, Classes>::new();
-        for id in beside.collect::<Classes>() {
+        for id in declared_classes.collect::<Classes>() {
             let Some(class) = self.catalog.hiding.get(&id) else { continue };
             work.spend(8 * class.numbers.len())?;
             for (number, usage) in &class.numbers {
-                if usage.is_hidden || usage.held.iter().any(|held| self.catalog.may_hide(*held)) {
+                if usage.is_hidden
+                    || usage.nested_classes.iter().any(|id| self.catalog.may_hide(*id))
+                {
                     hiders.entry(*number).or_default().insert(id);
                 }
             }
@@ -226,26 +234,27 @@ impl Readings<'_> {
         // Each entry of the queue becomes the position with the same index. It has the message that
         // the indexes name in this version, the messages that they may name in all peers, and the
         // suspects.
-        let mut queue = vec![(file(self.version).1, files, Vec::new())];
+        let (_, own_file) = file(self.version);
+        let mut queue = vec![(own_file, files, Vec::new())];
         let mut positions = Vec::new();
-        while let Some((message, meant, suspects)) =
+        while let Some((message, candidates, suspects)) =
             queue.get_mut(positions.len()).map(std::mem::take)
         {
             let record = &self.outlines[self.version].0[message];
             let first_child = queue.len();
             let nested = declared(record);
-            let hiders = self.hiders(&meant, work)?;
+            let hiders = self.hiders(&candidates, work)?;
 
             // An index may also count the implied messages, which maps and groups declare.
             let index_count = if nested.is_empty() { 0 } else { nested.len() + record.implied };
             for index in 0..index_count {
-                let inner = self.meant_by(index, &meant, work)?;
+                let child_candidates = self.messages_at_index(index, &candidates, work)?;
                 work.spend(128)?;
 
                 // An index beyond the declared messages must have counted the implied ones.
-                let position =
+                let declared_index =
                     if index < nested.len() { index } else { index.saturating_sub(record.implied) };
-                let child = nested[position];
+                let child = nested[declared_index];
 
                 // A number is suspect if a message beside the child hides something under it.
                 let class = self.traced.classes[self.version][child];
@@ -257,11 +266,11 @@ impl Readings<'_> {
                 let suspects = self
                     .numbers(child)
                     .filter(|number| has_other_hider(*number) || has_other_hider(ALL_NUMBERS));
-                queue.push((child, inner, suspects.collect()));
+                queue.push((child, child_candidates, suspects.collect()));
             }
 
             let classes =
-                meant.iter().map(|(version, index)| self.traced.classes[*version][*index]);
+                candidates.iter().map(|(version, index)| self.traced.classes[*version][*index]);
             let rivals = self.rivals(message, classes.collect());
             positions.push(Position {
                 message,
@@ -275,7 +284,7 @@ impl Readings<'_> {
 
     /// Returns the messages that `index` may name within `outers`, if any number of implied
     /// messages was counted before it. Both are pairs of a version and a message or file in it.
-    fn meant_by(
+    fn messages_at_index(
         &self,
         index: usize,
         outers: &BTreeSet<(usize, usize)>,

@@ -19,15 +19,16 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
 
     let mut fields = Map::new();
     let mut oneofs = BTreeSet::new();
-    for (index, column) in table.columns.iter().enumerate() {
+    for (index, field_info) in table.fields.iter().enumerate() {
         // Only the first field of a oneof is set. Without optional parts only the required fields
         // are.
-        let is_wanted = has_optional_parts && column.oneof.is_none_or(|oneof| oneofs.insert(oneof));
+        let is_wanted =
+            has_optional_parts && field_info.oneof.is_none_or(|oneof| oneofs.insert(oneof));
         if !is_wanted && !table.required.contains(&index) {
             continue;
         }
 
-        let element = match column.kind {
+        let element = match field_info.kind {
             Kind::Scalar(kind) => scalar(kind),
             Kind::Enum(id) => json!(scope.at(id).enumeration()?.constants.first()?.name),
             // A well-known type has a special form in JSON. Only two of these get a real sample.
@@ -39,15 +40,15 @@ pub(super) fn message(scope: Scope<'_>, depth: usize, budget: &Budget) -> Option
             },
             Kind::Unknown => Value::Null,
         };
-        // A column with a key is a map, and JSON has its keys as strings.
-        let value = match column.key {
+        // JSON has the keys of a map as strings.
+        let value = match field_info.map_key {
             _ if element.is_null() => element,
             Some(Scalar::String) => json!({"key": element}),
             Some(key) => json!({scalar(key).to_string(): element}),
-            None if column.is_repeated => json!([element]),
+            None if field_info.is_repeated => json!([element]),
             None => element,
         };
-        fields.insert(column.json_name.clone(), value);
+        fields.insert(field_info.json_name.clone(), value);
     }
     Some(fields.into())
 }

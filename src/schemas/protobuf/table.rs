@@ -9,7 +9,7 @@ use super::wire::Raw;
 #[derive(Debug, Default)]
 pub(super) struct Table {
     /// The fields, in the order of their declarations. An enum has none.
-    pub(super) columns: Vec<Column>,
+    pub(super) fields: Vec<FieldInfo>,
     /// The indexes of the fields that the JSON output shows even if a record lacks them.
     pub(super) always_shown: Vec<usize>,
     pub(super) required: Vec<usize>,
@@ -21,13 +21,13 @@ pub(super) struct Table {
 }
 
 #[derive(Debug)]
-pub(super) struct Column {
+pub(super) struct FieldInfo {
     pub(super) name: String,
     pub(super) json_name: String,
     pub(super) number: i32,
     pub(super) oneof: Option<usize>,
     /// The key type, if the field is a map.
-    pub(super) key: Option<Scalar>,
+    pub(super) map_key: Option<Scalar>,
     pub(super) kind: Kind,
     /// Whether the field is repeated; true for maps too.
     pub(super) is_repeated: bool,
@@ -69,45 +69,45 @@ impl Special {
 }
 
 impl Table {
-    /// Indexes the constants or the fields of the type `scope`. Each field gets a *column*, which
-    /// has its resolved type and how it is encoded.
+    /// Indexes the constants or the fields of the type `scope`. Each field gets a `FieldInfo`,
+    /// with its resolved type and how it is encoded.
     pub(super) fn new(scope: Scope<'_>) -> Self {
         let mut table = Self { special: Special::from_name(&scope.full_name()), ..Self::default() };
 
         // An enum has only constants. Of several with one number, the first gives the name.
         let constants = scope.enumeration().into_iter().flat_map(|declared| &declared.constants);
-        for (place, constant) in constants.enumerate() {
-            table.by_number.entry(constant.number).or_insert(place);
-            table.by_name.insert(constant.name.clone(), place);
+        for (index, constant) in constants.enumerate() {
+            table.by_number.entry(constant.number).or_insert(index);
+            table.by_name.insert(constant.name.clone(), index);
         }
 
         let (Some(message), Some(file)) = (scope.message(), scope.file()) else { return table };
         // A file with an edition can ask that its message fields are written as groups.
-        let has_groups = is_delimited(&file.options).unwrap_or(false);
-        for (place, field) in message.fields.iter().enumerate() {
-            let column = Column::new(scope, file, field, has_groups);
-            table.by_number.entry(column.number).or_insert(place);
+        let messages_are_groups = is_delimited(&file.options).unwrap_or(false);
+        for (index, field) in message.fields.iter().enumerate() {
+            let field_info = FieldInfo::new(scope, file, field, messages_are_groups);
+            table.by_number.entry(field_info.number).or_insert(index);
             // A field is found by both its names. A JSON name wins over another field's plain name.
-            table.by_name.entry(column.name.clone()).or_insert(place);
-            table.by_name.insert(column.json_name.clone(), place);
+            table.by_name.entry(field_info.name.clone()).or_insert(index);
+            table.by_name.insert(field_info.json_name.clone(), index);
             // A field without presence cannot tell absent from zero, so JSON always shows it.
-            if !column.has_presence {
-                table.always_shown.push(place);
+            if !field_info.has_presence {
+                table.always_shown.push(index);
             }
             if field.label == Some(Label::Required) {
-                table.required.push(place);
+                table.required.push(index);
             }
-            table.columns.push(column);
+            table.fields.push(field_info);
         }
         table
     }
 
-    pub(super) fn column_named(&self, name: &str) -> Option<&Column> {
-        self.columns.get(*self.by_name.get(name)?)
+    pub(super) fn field_named(&self, name: &str) -> Option<&FieldInfo> {
+        self.fields.get(*self.by_name.get(name)?)
     }
 }
 
-impl Column {
+impl FieldInfo {
     /// Resolves a field. `has_groups` says that the file's options encode all messages as groups.
     fn new(scope: Scope<'_>, file: &File, field: &Field, has_groups: bool) -> Self {
         let shape = scope.shape(field);
@@ -122,7 +122,7 @@ impl Column {
                 .map_or_else(|| camel_case(&field.name), str::to_owned),
             number: field.number,
             oneof: field.oneof,
-            key: shape.key,
+            map_key: shape.key,
             kind: shape.kind,
             is_repeated,
             has_presence: !is_repeated

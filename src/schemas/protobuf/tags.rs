@@ -12,7 +12,7 @@ use super::ProtobufSchema;
 use super::mask::{Action, Layout, ProtobufPlan};
 use super::names::{Id, Kind, Scope};
 use super::readings::{ANY, Classes, Readings};
-use super::table::Column;
+use super::table::FieldInfo;
 use super::tree::{Literal, Message, Scalar, Setting, Type};
 use super::wire::Raw;
 use crate::SchemaError;
@@ -52,7 +52,7 @@ struct Slot<'a> {
     holds: Option<usize>,
     options: &'a [Setting],
     /// None in the entry of a map.
-    column: Option<&'a Column>,
+    field_info: Option<&'a FieldInfo>,
 }
 
 impl<'a> Messages<'a> {
@@ -89,16 +89,17 @@ impl<'a> Messages<'a> {
         let Some(message) = scope.message() else { return Default::default() };
 
         let mut slots = Vec::new();
-        let mut add_slot = |messages: &mut Self, name, number, written: &Type, options, column| {
-            let kind = scope.kind(written);
-            // The node that a value of this field is, if it is a message or a map.
-            let holds = match (written, kind) {
-                (Type::Map(..), _) => Some(messages.nodes.number((id, Some(slots.len())))),
-                (_, Kind::Message(inner)) => Some(messages.nodes.number((inner, None))),
-                _ => None,
+        let mut add_slot =
+            |messages: &mut Self, name, number, written: &Type, options, field_info| {
+                let kind = scope.kind(written);
+                // The node that a value of this field is, if it is a message or a map.
+                let holds = match (written, kind) {
+                    (Type::Map(..), _) => Some(messages.nodes.number((id, Some(slots.len())))),
+                    (_, Kind::Message(inner)) => Some(messages.nodes.number((inner, None))),
+                    _ => None,
+                };
+                slots.push(Slot { name, number, kind, holds, options, field_info });
             };
-            slots.push(Slot { name, number, kind, holds, options, column });
-        };
 
         // On the wire, the entry of a map is a message with the fields `key = 1` and `value = 2`.
         if let Some(field) = map_field.map(|index| &message.fields[index])
@@ -109,9 +110,16 @@ impl<'a> Messages<'a> {
             return (format!("{}.{}", scope.full_name(), field.entry_name()), slots, Vec::new());
         }
 
-        for (field, column) in message.fields.iter().zip(&scope.table().columns) {
+        for (field, field_info) in message.fields.iter().zip(&scope.table().fields) {
             let options = field.options.as_slice();
-            add_slot(self, field.name.as_str(), field.number, &field.kind, options, Some(column));
+            add_slot(
+                self,
+                field.name.as_str(),
+                field.number,
+                &field.kind,
+                options,
+                Some(field_info),
+            );
         }
         (scope.full_name(), slots, self.declared(scope, &message.messages))
     }
@@ -173,7 +181,8 @@ impl ProtobufSchema {
                     Kind::Enum(id) => Some(messages.nodes.values.len() + enums.number(id)),
                     _ => None,
                 };
-                let oneof = slot.column.and_then(|column| message?.oneofs.get(column.oneof?));
+                let oneof =
+                    slot.field_info.and_then(|field_info| message?.oneofs.get(field_info.oneof?));
                 Field {
                     names: vec![slot.name.to_owned()],
                     number: Some(slot.number),
@@ -202,8 +211,7 @@ impl ProtobufSchema {
             }
         }
 
-        // Add the top-level enums that no field uses too: a schema that imports this one may use
-        // them.
+        // A top-level enum is added even if no field uses it, because an importing schema may.
         for declared in &self.file.enums {
             enums.number(self.package().child(&declared.name).id);
         }
@@ -223,12 +231,12 @@ impl ProtobufSchema {
     /// as its layout.
     ///
     /// `readings` knows the hidden fields and the rivals in all versions. `approval` is the topic's
-    /// list of the fields that may be shown. `without` has, for each tag with pseudonyms, the
-    /// readings as they would be if that tag were not hidden.
+    /// list of the fields that may be shown. `readings_without_tag` has, for each tag with
+    /// pseudonyms, the readings as they would be if that tag were not hidden.
     pub(crate) fn plan(
         &self,
         readings: &Readings<'_>,
-        without: &[Readings<'_>],
+        readings_without_tag: &[Readings<'_>],
         approval: &Approval,
         work: &mut Work,
     ) -> Result<ProtobufPlan, SchemaError> {
@@ -248,8 +256,8 @@ impl ProtobufSchema {
         // record has a field number that no version knows.
         let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
         let mut positions = Vec::new();
-        for (index, position) in readings.positions(work)?.into_iter().enumerate() {
-            let layout = if index == 0 {
+        for (message_index, position) in readings.positions(work)?.into_iter().enumerate() {
+            let layout = if message_index == 0 {
                 0
             } else {
                 states.number(State {
@@ -262,17 +270,17 @@ impl ProtobufSchema {
             positions.push((layout, position.nested));
         }
 
-        // Compiling a layout may add the states of the messages that its fields hold. `ambiguous`
-        // collects the fields that are hidden though they have no tag, for the report to the user.
-        // `bytes` estimates the plan's memory.
+        // Compile a layout for each state. That may add the states of the messages that its fields
+        // hold, which this loop then reaches in turn.
         let mut layouts = Vec::new();
         let mut ambiguous = BTreeSet::new();
         let mut bytes = 48 * positions.len();
         while let Some(state) = states.values.get(layouts.len()).cloned() {
-            let index = state.message;
+            let message_index = state.message;
             let rivals = &state.rivals;
-            let (name, slots, _) = &messages[index];
-            let scope = nodes.root.at(nodes.nodes.values[index].0);
+            let (name, slots, _) = &messages[message_index];
+            let (scope_id, _) = nodes.nodes.values[message_index];
+            let scope = nodes.root.at(scope_id);
             work.spend((128 + 16 * slots.len()) * (1 + rivals.len() + state.approval.cost() / 16))?;
 
             // A field that only a rival has is dropped as unknown. So with rivals every record
@@ -280,29 +288,31 @@ impl ProtobufSchema {
             // set.
             let mut layout =
                 Layout { is_any: name == ANY, has_hidden: !rivals.is_empty(), ..Layout::default() };
-            for (field, slot) in slots.iter().enumerate() {
-                let field_action = action(name, slot, &state, readings, without, &mut states);
+            for (field_index, slot) in slots.iter().enumerate() {
+                let field_action =
+                    action(name, slot, &state, readings, readings_without_tag, &mut states);
                 layout.has_hidden |= matches!(field_action, None | Some(Action::Hash(..)));
                 // No action means that the field is hidden, and gets no pseudonym.
                 if field_action.is_none() {
-                    let is_tagged =
-                        readings.traced.places[readings.version].contains(&(index, field));
+                    let is_tagged = readings.traced.places[readings.version]
+                        .contains(&(message_index, field_index));
+                    // The user is told about the fields that are hidden though they have no tag.
                     if !is_tagged {
-                        ambiguous.insert((index, field));
+                        ambiguous.insert((message_index, field_index));
                     }
                     // A parser would refuse the message without a required field, so prepare an
                     // empty value for it, which `mask` appends.
-                    if let Some(column) = slot.column
-                        && scope.table().required.binary_search(&field).is_ok()
+                    if let Some(field_info) = slot.field_info
+                        && scope.table().required.binary_search(&field_index).is_ok()
                     {
-                        put_empty(scope, column, 0, &mut layout.blank, work)?;
+                        put_empty(scope, field_info, 0, &mut layout.blank, work)?;
                     }
                 }
                 layout.fields.push((slot.number, field_action.unwrap_or(Action::Drop)));
             }
 
             layout.suspects = suspects.remove(&layouts.len()).unwrap_or_default();
-            layout.numbers = readings.numbers(index).collect();
+            layout.numbers = readings.numbers(message_index).collect();
             // A number that a stored schema uses twice is dropped if one of its fields is.
             layout.fields.sort_by_key(|(number, action)| (*number, *action != Action::Drop));
             layout.fields.dedup_by_key(|(number, _)| *number);
@@ -328,37 +338,37 @@ fn action(
     slot: &Slot<'_>,
     state: &State,
     readings: &Readings<'_>,
-    without: &[Readings<'_>],
+    readings_without_tag: &[Readings<'_>],
     states: &mut Numbered<State>,
 ) -> Option<Action> {
     let State { message, rivals, approval } = state;
 
     // A list of approved fields treats a timestamp, a wrapper and the entry of a map as one value:
     // their inner fields share the approval of the field that holds them.
-    let is_plain = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
+    let is_one_value = owner.strip_prefix("google.protobuf.").is_some_and(|name| {
         matches!(name, "Timestamp" | "Duration")
             || (name.ends_with("Value") && !matches!(name, "Value" | "ListValue"))
     });
-    let field_approval = if is_plain || slot.column.is_none() {
+    let field_approval = if is_one_value || slot.field_info.is_none() {
         approval.clone()
     } else {
         approval.for_field(slot.name)
     };
     // Hide a field that the list does not approve. A field that holds a message need only lead to a
-    // listed field. An `Any` may hold any message, so it needs the approval of everything within
-    // it.
-    if field_approval.is_empty()
-        || (slot.holds.is_none() && !field_approval.is_listed())
-        || (owner == ANY && *approval != Approval::All)
-    {
+    // listed field.
+    let is_approved =
+        !field_approval.is_empty() && (slot.holds.is_some() || field_approval.is_listed());
+    // An `Any` may hold any message, so it needs the approval of everything within it.
+    let is_restricted_any = owner == ANY && *approval != Approval::All;
+    if !is_approved || is_restricted_any {
         return None;
     }
 
-    // `held` is `None` if this message or a rival hides the number. Otherwise it has the messages
-    // with hidden fields that the number may hold, which become the rivals of the nested message.
-    match (readings.held(*message, rivals, slot.number), slot.holds, slot.kind) {
-        (Some(held), Some(inner), _) => {
-            let rivals = readings.rivals(inner, held);
+    // The first part is `None` if this message or a rival hides the number. Otherwise it has the
+    // messages with hidden fields that the number may hold: the rivals of the nested message.
+    match (readings.nested_hiding_messages(*message, rivals, slot.number), slot.holds, slot.kind) {
+        (Some(hiding_messages), Some(inner), _) => {
+            let rivals = readings.rivals(inner, hiding_messages);
             Some(Action::Enter(states.number(State {
                 message: inner,
                 rivals,
@@ -367,7 +377,7 @@ fn action(
         }
         // No message here, but another version or a rival may have one with hidden fields under
         // this number. Then `copy` hides the field if its wire type could be that of a message.
-        (Some(held), None, _) => copy(slot, !held.is_empty()),
+        (Some(hiding_messages), None, _) => copy(slot, !hiding_messages.is_empty()),
         // A hidden scalar gets the pseudonyms of the first tag without which it would be shown.
         (None, None, Kind::Scalar(kind)) => {
             use Scalar::{Bytes, Fixed64, Int64, Sfixed64, Sint64, Uint64};
@@ -379,8 +389,10 @@ fn action(
             if !can_be_hashed {
                 return None;
             }
-            let tag = without.iter().position(|others| {
-                others.held(*message, rivals, slot.number).is_some_and(|held| held.is_empty())
+            let tag = readings_without_tag.iter().position(|other_tags| {
+                other_tags
+                    .nested_hiding_messages(*message, rivals, slot.number)
+                    .is_some_and(|hiding_messages| hiding_messages.is_empty())
             })?;
             Some(Action::Hash(tag, kind))
         }
@@ -390,7 +402,7 @@ fn action(
 
 /// The action for a field that holds no message. None if its bytes may be a message with hidden fields all the same.
 fn copy(slot: &Slot<'_>, may_be_message: bool) -> Option<Action> {
-    let may_be_packed = slot.column.is_some_and(|column| column.is_repeated);
+    let may_be_packed = slot.field_info.is_some_and(|field_info| field_info.is_repeated);
     match slot.kind {
         Kind::Unknown => Some(Action::Drop),
         kind if may_be_message && (may_be_packed || !kind.can_be_packed()) => None,
@@ -398,18 +410,18 @@ fn copy(slot: &Slot<'_>, may_be_message: bool) -> Option<Action> {
     }
 }
 
-/// Appends the required field `column` of the message `scope` with an empty value: zero, the first
-/// constant of an enum, or a message that has only its own required fields.
+/// Appends the required field `field_info` of the message `scope` with an empty value: zero, the
+/// first constant of an enum, or a message that has only its own required fields.
 fn put_empty(
     scope: Scope<'_>,
-    column: &Column,
+    field_info: &FieldInfo,
     depth: usize,
     out: &mut Vec<u8>,
     work: &mut Work,
 ) -> Result<(), SchemaError> {
     work.spend(64)?;
     let mut inner = Vec::new();
-    let value = match column.kind {
+    let value = match field_info.kind {
         Kind::Enum(id) => {
             let first = scope.at(id).enumeration().and_then(|declared| declared.constants.first());
             Raw::int(first.map_or(0, |constant| constant.number))
@@ -418,14 +430,14 @@ fn put_empty(
             let table = scope.at(id).table();
             if depth < DEPTH_MAX {
                 for index in &table.required {
-                    put_empty(scope.at(id), &table.columns[*index], depth + 1, &mut inner, work)?;
+                    put_empty(scope.at(id), &table.fields[*index], depth + 1, &mut inner, work)?;
                 }
             }
-            if column.is_group { Raw::Group(&inner) } else { Raw::Bytes(&inner) }
+            if field_info.is_group { Raw::Group(&inner) } else { Raw::Bytes(&inner) }
         }
         kind => kind.zero(),
     };
-    value.put(column.number, out);
+    value.put(field_info.number, out);
     Ok(())
 }
 

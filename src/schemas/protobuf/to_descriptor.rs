@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use super::bundled::{RangeEnd, enum_proto, field_proto, file_proto, message_proto};
 use super::names::{Kind, Scope};
 use super::option_bytes::{self, Owner};
 use super::table::is_delimited;
@@ -55,9 +56,7 @@ impl Out {
     }
 }
 
-/// Serializes the schema's own file as a `FileDescriptorProto`. The numbers are those of its
-/// fields: 2 is the package, 3 an import, 4 a message, 5 an enum, 6 a service, 7 an extension, 8
-/// the options, 10 the index of a public import, and 12 the syntax.
+/// Serializes the schema's own file as a `FileDescriptorProto`.
 pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let file = &schema.file;
     let scope = schema.package();
@@ -69,7 +68,7 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
 
     let mut out = Out::named(FILE_NAME);
     if !file.package.is_empty() {
-        out.text(2, &file.package);
+        out.text(file_proto::PACKAGE, &file.package);
     }
 
     // Omit an import that the schema has no reference for: a client would fail to find that file.
@@ -82,9 +81,9 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let mut seen = HashSet::new();
     let imports = imports.filter(|(path, _)| schema.imported(path).is_some() && seen.insert(*path));
     for (index, (path, is_public)) in (0..).zip(imports) {
-        out.text(3, path);
+        out.text(file_proto::DEPENDENCY, path);
         if is_public {
-            out.int(10, index);
+            out.int(file_proto::PUBLIC_DEPENDENCY, index);
         }
     }
 
@@ -92,18 +91,18 @@ pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     for message in
         file.messages.iter().chain(extension_fields(&file.extends).filter_map(Field::group))
     {
-        out.message(4, &writer.message(scope.child(&message.name), message));
+        out.message(file_proto::MESSAGE_TYPE, &writer.message(scope.child(&message.name), message));
     }
     for declared in &file.enums {
-        out.message(5, &enumeration(scope, declared));
+        out.message(file_proto::ENUM_TYPE, &enumeration(scope, declared));
     }
     for declared in &file.services {
-        out.message(6, &service(scope, declared));
+        out.message(file_proto::SERVICE, &service(scope, declared));
     }
-    writer.extends(scope, &file.extends, 7, &mut out);
-    out.options(8, Owner::File, scope, &file.options);
+    writer.extends(scope, &file.extends, file_proto::EXTENSION, &mut out);
+    out.options(file_proto::OPTIONS, Owner::File, scope, &file.options);
     if let Some(syntax) = file.syntax {
-        out.text(12, syntax.name());
+        out.text(file_proto::SYNTAX, syntax.name());
     }
     out.0
 }
@@ -120,16 +119,13 @@ struct Writer {
 }
 
 impl Writer {
-    /// Encodes a message as a `DescriptorProto`. The numbers are those of its fields: 2 is a field,
-    /// 3 a nested message, 4 an enum, 5 an extension range, 6 an extension, 7 the options, 8 a
-    /// oneof, and 9 a reserved range. The 1 given to `range` and `reserved` makes a range's end
-    /// exclusive, as a message's descriptor has it.
+    /// Encodes a message as a `DescriptorProto`.
     fn message(self, scope: Scope<'_>, message: &Message) -> Out {
         let mut out = Out::named(&message.name);
         let mut oneofs = Vec::new();
         for oneof in &message.oneofs {
             let mut encoded = Out::named(&oneof.name);
-            encoded.options(2, Owner::Oneof, scope, &oneof.options);
+            encoded.options(message_proto::ONEOF_OPTIONS, Owner::Oneof, scope, &oneof.options);
             oneofs.push(encoded);
         }
 
@@ -155,37 +151,44 @@ impl Writer {
             }
             let mut encoded = self.field(scope, field);
             if let Some(index) = oneof {
-                // Field 9 of a field's descriptor is the index of its oneof.
-                encoded.int(9, index as i32);
+                encoded.int(field_proto::ONEOF_INDEX, index as i32);
             }
-            out.message(2, &encoded);
+            out.message(message_proto::FIELD, &encoded);
         }
 
         // Generated messages (groups, map entries) come last, so that the declared ones keep their indexes.
         let groups = message.fields.iter().chain(extension_fields(&message.extends));
         for nested in message.messages.iter().chain(groups.filter_map(Field::group)) {
-            out.message(3, &self.message(scope.child(&nested.name), nested));
+            out.message(
+                message_proto::NESTED_TYPE,
+                &self.message(scope.child(&nested.name), nested),
+            );
         }
         for entry in message.fields.iter().filter_map(|field| self.map_entry(scope, field)) {
-            out.message(3, &entry);
+            out.message(message_proto::NESTED_TYPE, &entry);
         }
         for declared in &message.enums {
-            out.message(4, &enumeration(scope, declared));
+            out.message(message_proto::ENUM_TYPE, &enumeration(scope, declared));
         }
 
         for statement in &message.extension_ranges {
             for numbers in &statement.ranges {
-                let mut encoded = range(*numbers, 1);
-                encoded.options(3, Owner::ExtensionRange, scope, &statement.options);
-                out.message(5, &encoded);
+                let mut encoded = range(*numbers, RangeEnd::Exclusive);
+                encoded.options(
+                    message_proto::EXTENSION_RANGE_OPTIONS,
+                    Owner::ExtensionRange,
+                    scope,
+                    &statement.options,
+                );
+                out.message(message_proto::EXTENSION_RANGE, &encoded);
             }
         }
-        self.extends(scope, &message.extends, 6, &mut out);
-        out.options(7, Owner::Message, scope, &message.options);
+        self.extends(scope, &message.extends, message_proto::EXTENSION, &mut out);
+        out.options(message_proto::OPTIONS, Owner::Message, scope, &message.options);
         for oneof in &oneofs {
-            out.message(8, oneof);
+            out.message(message_proto::ONEOF_DECL, oneof);
         }
-        reserved(&message.reserved, 9, 1, &mut out);
+        reserved(&message.reserved, message_proto::RESERVED_RANGE, RangeEnd::Exclusive, &mut out);
         out
     }
 
@@ -202,17 +205,15 @@ impl Writer {
             && scope.map_entry().is_none()
     }
 
-    /// Encodes a field as a `FieldDescriptorProto`, without its oneof. The numbers are those of its
-    /// fields: 3 is the number, 4 the label, 5 the type, 6 the type's name, 7 the default, 8 the
-    /// options, 10 the JSON name, and 17 `proto3_optional`.
+    /// Encodes a field as a `FieldDescriptorProto`, without its oneof.
     fn field(self, scope: Scope<'_>, field: &Field) -> Out {
         let mut out = Out::named(&field.name);
-        out.int(3, field.number);
+        out.int(field_proto::NUMBER, field.number);
         let label = if field.is_repeated() { Some(Label::Repeated) } else { field.label };
-        out.int(4, label.unwrap_or(Label::Optional) as i32);
+        out.int(field_proto::LABEL, label.unwrap_or(Label::Optional) as i32);
 
         let full_name = |id| format!(".{}", scope.at(id).full_name());
-        let (number, name) = match (&field.kind, scope.kind(&field.kind)) {
+        let (type_number, type_name) = match (&field.kind, scope.kind(&field.kind)) {
             (Type::Map(..), _) => {
                 (TYPE_MESSAGE, Some(format!("{}.{}", full_name(scope.id), field.entry_name())))
             }
@@ -226,23 +227,27 @@ impl Writer {
             (_, Kind::Message(id)) => (TYPE_MESSAGE, Some(full_name(id))),
             (written, Kind::Unknown) => (TYPE_MESSAGE, Some(written.text())),
         };
-        out.int(5, number);
-        if let Some(name) = name {
-            out.text(6, &name);
+        out.int(field_proto::TYPE, type_number);
+        if let Some(name) = type_name {
+            out.text(field_proto::TYPE_NAME, &name);
         }
 
         if !self.is_proto3 {
             match option(&normalize::options(scope, &field.options), "default") {
-                Some(Literal::Bytes(bytes)) => out.text(7, &print::escaped_bytes(bytes)),
-                Some(Literal::Word(text) | Literal::Text(text)) => out.text(7, text),
+                Some(Literal::Bytes(bytes)) => {
+                    out.text(field_proto::DEFAULT_VALUE, &print::escaped_bytes(bytes))
+                }
+                Some(Literal::Word(text) | Literal::Text(text)) => {
+                    out.text(field_proto::DEFAULT_VALUE, text)
+                }
                 _ => {}
             }
         }
-        out.options(8, Owner::Field, scope, &field.options);
+        out.options(field_proto::OPTIONS, Owner::Field, scope, &field.options);
         if let Some(name) = word(&field.options, "json_name") {
-            out.text(10, name);
+            out.text(field_proto::JSON_NAME, name);
         }
-        out.flag(17, self.is_optional(field));
+        out.flag(field_proto::PROTO3_OPTIONAL, self.is_optional(field));
         out
     }
 
@@ -256,10 +261,13 @@ impl Writer {
             let name = name.to_owned();
             let options = Vec::new();
             let part = Field { label: None, kind, name, number, oneof: None, options };
-            out.message(2, &Self { has_groups: false, ..self }.field(scope, &part));
+            out.message(
+                message_proto::FIELD,
+                &Self { has_groups: false, ..self }.field(scope, &part),
+            );
         }
         let mark = Setting::plain("map_entry", Literal::Word("true".to_owned()));
-        out.options(7, Owner::Message, scope, &[mark]);
+        out.options(message_proto::OPTIONS, Owner::Message, scope, &[mark]);
         Some(out)
     }
 
@@ -275,19 +283,19 @@ impl Writer {
     }
 }
 
-/// Encodes a number range. `beyond` is 1 in messages, where the end is exclusive, and 0 in enums.
-fn range(numbers: Range, beyond: i32) -> Out {
+/// Encodes a number range.
+fn range(numbers: Range, range_end: RangeEnd) -> Out {
     let mut out = Out::default();
     out.int(1, numbers.first);
-    out.int(2, numbers.end().saturating_add(beyond));
+    out.int(2, numbers.end().saturating_add(range_end as i32));
     out
 }
 
 /// Writes the reserved ranges as field `list`, and the reserved names as the next field.
-fn reserved(statements: &[Vec<Reserved>], list: i32, beyond: i32, out: &mut Out) {
+fn reserved(statements: &[Vec<Reserved>], list: i32, range_end: RangeEnd, out: &mut Out) {
     for entry in statements.iter().flatten() {
         match entry {
-            Reserved::Numbers(numbers) => out.message(list, &range(*numbers, beyond)),
+            Reserved::Numbers(numbers) => out.message(list, &range(*numbers, range_end)),
             Reserved::Name(name) => out.text(list + 1, name),
         }
     }
@@ -302,7 +310,7 @@ fn enumeration(scope: Scope<'_>, declared: &Enum) -> Out {
         out.message(2, &encoded);
     }
     out.options(3, Owner::Enum, scope, &declared.options);
-    reserved(&declared.reserved, 4, 0, &mut out);
+    reserved(&declared.reserved, enum_proto::RESERVED_RANGE, RangeEnd::Inclusive, &mut out);
     out
 }
 

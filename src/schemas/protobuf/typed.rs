@@ -4,7 +4,7 @@
 
 use super::decode::{Decoder, VALUE_BYTES, each_element, zigzag};
 use super::names::{Kind, Scope};
-use super::table::{Column, Special};
+use super::table::{FieldInfo, Special};
 use super::tree::{Field, Literal, Scalar as Declared};
 use super::wire::Raw;
 use super::{ProtobufSchema, Result, invalid};
@@ -45,35 +45,34 @@ fn shape_of(scope: Scope<'_>, kind: Kind, walk: &mut Walk<Kind>) -> Result<Shape
 /// its fields, or a scalar or JSON for a well-known type.
 fn message_shape(scope: Scope<'_>, walk: &mut Walk<Kind>) -> Result<Shape> {
     let table = scope.table();
-    match (table.special, table.columns.as_slice()) {
+    match (table.special, table.fields.as_slice()) {
         (Some(Special::Timestamp), _) => return Ok(Shape::Scalar(Scalar::Instant)),
         // A wrapper such as `Int32Value` has the type of its one field.
-        (Some(Special::Wrapper("value")), [Column { kind: Kind::Scalar(declared), .. }]) => {
+        (Some(Special::Wrapper("value")), [FieldInfo { kind: Kind::Scalar(declared), .. }]) => {
             return Ok(Shape::Scalar(scalar(*declared)));
         }
         (Some(Special::Any | Special::Value | Special::Wrapper(_)), _) => return Ok(Shape::Json),
         _ => {}
     }
 
-    // Here a `Column` describes a field of the message, and one with a `key` is a map.
     let fields = scope.message().into_iter().flat_map(|message| &message.fields);
-    let members = table.columns.iter().zip(fields).map(|(column, field)| {
+    let members = table.fields.iter().zip(fields).map(|(field_info, field)| {
         // Apply what the value stands for, such as a date or a decimal, to its stored type.
-        let stored = shape_of(scope, column.kind, walk)?;
-        let single = walk.meant(meaning(scope, column.kind, field), stored);
-        let shape = match column.key {
+        let stored = shape_of(scope, field_info.kind, walk)?;
+        let single = walk.with_meaning(meaning(scope, field_info.kind, field), stored);
+        let shape = match field_info.map_key {
             Some(key) => Shape::Map(scalar(key), single.into()),
-            None if column.is_repeated => Shape::List(single.into()),
+            None if field_info.is_repeated => Shape::List(single.into()),
             None => single,
         };
 
         // The name and the number identify the column in other versions of the schema.
         let message = scope.full_name();
-        let keys = vec![format!("{message}.{}", column.name)];
+        let keys = vec![format!("{message}.{}", field_info.name)];
         Ok(Member {
-            name: column.name.clone(),
+            name: field_info.name.clone(),
             keys,
-            number: Some((message, column.number)),
+            number: Some((message, field_info.number)),
             shape,
         })
     });
@@ -169,9 +168,9 @@ impl Decoder {
                 let table = scope.at(id).table();
                 self.budget.spend(size_of::<Cell<'_>>() * members.len())?;
                 let mut items = vec![Cell::Null; members.len()];
-                for (index, values) in self.group_by_column(table, values)? {
+                for (index, values) in self.group_by_field(table, values)? {
                     items[index] =
-                        self.field(scope, &table.columns[index], &members[index].shape, &values)?;
+                        self.field(scope, &table.fields[index], &members[index].shape, &values)?;
                 }
                 Ok(Cell::Items(items))
             }
@@ -184,12 +183,12 @@ impl Decoder {
     fn field<'a>(
         &mut self,
         scope: Scope<'a>,
-        column: &Column,
+        field_info: &FieldInfo,
         shape: &Shape,
         values: &[Raw<'a>],
     ) -> Result<Cell<'a>> {
-        let kind = column.kind;
-        match (shape, column.key) {
+        let kind = field_info.kind;
+        match (shape, field_info.map_key) {
             (Shape::Map(_, shape), Some(key_type)) => {
                 let entries = values.iter().map(|entry| {
                     let (key, values) = self.entry(key_type, kind, *entry)?;
@@ -208,12 +207,16 @@ impl Decoder {
     /// A timestamp, or the value of a wrapper.
     fn well_known<'a>(&mut self, scope: Scope<'a>, parts: &[Raw<'a>]) -> Result<Cell<'a>> {
         let table = scope.table();
-        let by_column = self.group_by_column(table, parts)?;
-        let last = |column| {
-            by_column.get(&column).and_then(|values| values.last()).copied().unwrap_or(Raw::int(0))
+        let by_column = self.group_by_field(table, parts)?;
+        let last = |field_info| {
+            by_column
+                .get(&field_info)
+                .and_then(|values| values.last())
+                .copied()
+                .unwrap_or(Raw::int(0))
         };
-        if let (Some(Special::Wrapper(_)), [Column { kind: Kind::Scalar(declared), .. }]) =
-            (table.special, table.columns.as_slice())
+        if let (Some(Special::Wrapper(_)), [FieldInfo { kind: Kind::Scalar(declared), .. }]) =
+            (table.special, table.fields.as_slice())
         {
             return single(*declared, last(0));
         }

@@ -189,7 +189,7 @@ impl<Id: PartialEq> Walk<Id> {
 
     /// Wraps `stored` with its meaning, unless the format has already given it a type such as a
     /// date.
-    pub(crate) fn meant(&self, meaning: Option<Meaning>, stored: Shape) -> Shape {
+    pub(crate) fn with_meaning(&self, meaning: Option<Meaning>, stored: Shape) -> Shape {
         use Scalar::{Binary, Int, Long, String};
         let is_bare =
             matches!(stored, Shape::Scalar(Int | Long | String | Binary) | Shape::Struct(_));
