@@ -47,12 +47,14 @@ impl Machine {
         for creation in &request.creations {
             // A new DENY for a group of users (not a consumer group) is refused while some node
             // does not know such groups: that node would ignore the ACL, and let their members in.
-            let verdict = validate(creation, version).and_then(|acl| match &node_without_groups {
-                Some(node) if acl.is_group_denial() && !self.image().acls.contains(&acl) => {
-                    Err(groups::ignored_denial(node))
-                }
-                _ => Ok(acl),
-            });
+            let mut verdict = validate(creation, version);
+            if let Ok(acl) = &verdict
+                && let Some(node) = &node_without_groups
+                && acl.is_group_denial()
+                && !self.image().acls.contains(acl)
+            {
+                verdict = Err(groups::ignored_denial(node));
+            }
             results.push(creation_result(&verdict));
             let Ok(acl) = verdict else { continue };
 
@@ -63,8 +65,8 @@ impl Machine {
                 continue;
             }
             let record = acl_record(self.new_acl_id(), &acl);
-            // The 0 is the version in which the record is written.
-            records.push((MetadataRecord::AccessControlEntry(record), 0));
+            let record_version = 0;
+            records.push((MetadataRecord::AccessControlEntry(record), record_version));
             new_acls.insert(acl);
         }
 

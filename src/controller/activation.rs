@@ -20,15 +20,15 @@ const BOOTSTRAP: &str = "Bootstrap records";
 /// The first records of an active controller, given the state `image`.
 ///
 /// `bootstrap` are the records that the cluster was formatted with, `config` has the settings that a new cluster
-/// stores, and `open_transaction` says that the log ends within a metadata transaction.
+/// stores, and `has_open_transaction` says that the log ends within a metadata transaction.
 pub(crate) fn records(
     image: &Image,
     bootstrap: &[VersionedRecord],
     config: &Config,
-    open_transaction: bool,
+    has_open_transaction: bool,
 ) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
-    if open_transaction {
+    if has_open_transaction {
         let abort =
             AbortTransactionRecord { reason: Some(FAILOVER.to_owned()), ..Default::default() };
         records.push((MetadataRecord::AbortTransaction(abort), 0));

@@ -100,14 +100,14 @@ pub struct Controller {
     /// The history events of uncommitted records, each with the last offset of its decision.
     uncommitted_events: VecDeque<(Offset, Event)>,
     /// The last other controller that was active.
-    followed: Option<NodeId>,
+    last_known_leader: Option<NodeId>,
     /// The port for the quorum's events; taken when the actor subscribes.
     event_port: Option<Port<QuorumEvent>>,
     /// Notified when a retired controller has sent all of its responses. Node shutdown waits for that, and so does the
     /// node's removal from the voters.
     retirement: Vec<oneshot::Sender<()>>,
     /// When the timers are checked next.
-    tick_at: Option<Instant>,
+    next_tick_at: Option<Instant>,
     watch: DeathWatch,
 }
 
@@ -144,10 +144,10 @@ impl Controller {
             waiting: VecDeque::new(),
             pending: VecDeque::new(),
             uncommitted_events: VecDeque::new(),
-            followed: None,
+            last_known_leader: None,
             event_port: None,
             retirement: Vec::new(),
-            tick_at: None,
+            next_tick_at: None,
             watch,
         }
     }
@@ -165,7 +165,9 @@ impl Controller {
         machine.activate(now);
         let records = machine.activation_records(&self.spec.bootstrap);
         self.role = Role::Active(epoch);
-        self.spec.events.record(history::activation(self.spec.settings.node_id, self.followed));
+        self.spec
+            .events
+            .record(history::activation(self.spec.settings.node_id, self.last_known_leader));
         tracing::info!(epoch, records = records.len(), "this node is the active controller");
         self.watch.detail(format!("active in epoch {epoch}"));
         if !records.is_empty() {
@@ -209,9 +211,9 @@ impl Controller {
                 continue;
             }
 
-            // The machine is pure, so it cannot ask the quorum or the clock itself. A feature
-            // update may raise `kraft.version`, so the machine needs the current level, and the
-            // reason, if any, for which the quorum would refuse the next level.
+            // A feature update may raise `kraft.version`, which the quorum manages. The machine is
+            // pure and cannot ask the quorum, so give it the current level, and the reason, if any,
+            // for which the quorum would refuse the next level.
             if let ControllerRequest::UpdateFeatures(_) = &ask.request {
                 let proposer = &self.spec.proposer;
                 let settings = &mut machine.settings;
@@ -289,8 +291,8 @@ impl Controller {
         let (Role::Active(epoch), Some(machine)) = (self.role, self.machine.as_ref()) else {
             return;
         };
-        let count: usize = batches.iter().map(Vec::len).sum();
-        if count == 0 {
+        let record_count: usize = batches.iter().map(Vec::len).sum();
+        if record_count == 0 {
             // A response without records may still depend on uncommitted ones, so it waits for them.
             match self.pending.back_mut() {
                 Some(pending) => pending.answers.extend(answers),
@@ -301,13 +303,13 @@ impl Controller {
 
         // The offset at which the first record was applied. If the quorum's log continues at another offset, another
         // node has written, and the quorum refuses the proposal.
-        let first = machine.next_offset - Offset::try_from(count).unwrap_or(0);
+        let first_offset = machine.next_offset - Offset::try_from(record_count).unwrap_or(0);
         debug_assert!(
-            self.pending.back().is_none_or(|before| before.last < first),
+            self.pending.back().is_none_or(|before| before.last < first_offset),
             "pending responses must be in log order"
         );
         self.pending.push_back(Pending { last: machine.next_offset - 1, answers });
-        let committed = self.spec.proposer.propose(epoch, first, batches);
+        let committed = self.spec.proposer.propose(epoch, first_offset, batches);
         self.await_commit(committed, context);
     }
 
@@ -432,13 +434,13 @@ impl Controller {
             machine.wall_ahead_ms = self.spec.clock.ahead_ms();
             // If this timer is very late, the process was paused and received no heartbeats. The
             // brokers are not to blame for that, so their sessions are extended.
-            let late = self.tick_at.map_or(Duration::ZERO, |at| at.elapsed());
+            let late = self.next_tick_at.map_or(Duration::ZERO, |at| at.elapsed());
             let late_ms = Millis::try_from(late.as_millis()).unwrap_or(0);
             machine.heartbeats.extend_sessions(late_ms, now);
         }
 
-        // Each round runs a task that is due, and writes its records. No request caused them
-        // (`None`), so no response waits for them.
+        // Each round runs a task that is due, and writes its records. No request has caused them,
+        // so no response waits for them.
         while let Some(records) = self.machine.as_mut().and_then(|machine| machine.due(now)) {
             self.queue_events(None, &records);
             let mut batches = Vec::new();
@@ -447,11 +449,12 @@ impl Controller {
             self.write(batches, Vec::new(), context);
         }
 
-        let due = self.machine.as_ref().and_then(Machine::next_due);
-        let until = due
-            .map_or(TICK_MAX, |due| Duration::from_millis(u64::try_from(due - now).unwrap_or(0)));
-        let wait = until.clamp(TICK_MIN, TICK_MAX);
-        self.tick_at = Some(Instant::now() + wait);
+        let until_next_task = match self.machine.as_ref().and_then(Machine::next_due) {
+            Some(due_at) => Duration::from_millis(u64::try_from(due_at - now).unwrap_or(0)),
+            None => TICK_MAX,
+        };
+        let wait = until_next_task.clamp(TICK_MIN, TICK_MAX);
+        self.next_tick_at = Some(Instant::now() + wait);
         context.run_later(wait, Self::tick);
     }
 }
@@ -584,7 +587,7 @@ impl Handler<QuorumEvent> for Controller {
                 // Remembered for the history, which names the predecessor when this node takes
                 // over.
                 if id != self.spec.settings.node_id {
-                    self.followed = Some(id);
+                    self.last_known_leader = Some(id);
                 }
                 self.watch.detail(format!("standby of node {id}"));
             }

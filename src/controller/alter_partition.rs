@@ -56,22 +56,19 @@ impl Machine {
         records: &mut Vec<VersionedRecord>,
     ) -> TopicDataResponse {
         let topic = self.topic_by_id(data.topic_id);
-        let partitions = data
-            .partitions
-            .iter()
-            .map(|proposal| {
-                let isr = proposed_isr(proposal, version);
-                let altered = match topic {
-                    Some(topic) => self.alter_isr(leader, topic, proposal, &isr, records),
-                    None => Err(ErrorCode::UnknownTopicId),
-                };
-                altered.unwrap_or_else(|code| PartitionDataResponse {
-                    partition_index: proposal.partition_index,
-                    error_code: code.code(),
-                    ..Default::default()
-                })
-            })
-            .collect();
+        let mut partitions = Vec::with_capacity(data.partitions.len());
+        for proposal in &data.partitions {
+            let isr = proposed_isr(proposal, version);
+            let altered = match topic {
+                Some(topic) => self.alter_isr(leader, topic, proposal, &isr, records),
+                None => Err(ErrorCode::UnknownTopicId),
+            };
+            partitions.push(altered.unwrap_or_else(|code| PartitionDataResponse {
+                partition_index: proposal.partition_index,
+                error_code: code.code(),
+                ..Default::default()
+            }));
+        }
         TopicDataResponse { topic_id: data.topic_id, partitions, ..Default::default() }
     }
 
@@ -97,9 +94,10 @@ impl Machine {
         }
         change.isr = isr.iter().map(|state| state.broker_id).collect();
         change.recovery = recovery(proposal)?;
-        // A new leader that is about to commit records of earlier epochs says where they end. The
-        // metadata stores that, so that a later comparison of the logs (`best_copy`) ranks its log
-        // correctly. The report counts only if it was made in the proposal's leader epoch.
+        // A new leader may be about to commit records that it has inherited from earlier epochs.
+        // The proposal then says where these end. The metadata stores that offset, because a later
+        // election by the best log (`best_copy`) needs it to rank the logs. A report from another
+        // leader epoch than the proposal's is ignored.
         change.inherited = Inherited::from_tags(&proposal.unknown_tags)
             .filter(|inherited| inherited.leader_epoch == proposal.leader_epoch);
 
@@ -109,9 +107,9 @@ impl Machine {
         // The response contains the state after the record, which is not applied yet.
         let mut after = partition.clone();
         merge(&mut after, &record).map_err(|error| error.code())?;
-        let elected = record.leader;
+        let new_leader = record.leader;
         records.push(self.change_record(record));
-        if elected != leader && elected != NO_LEADER_CHANGE {
+        if new_leader != leader && new_leader != NO_LEADER_CHANGE {
             // The change completed a reassignment that removes the leader: it must learn of the new leader first.
             return Err(ErrorCode::NewLeaderElected);
         }
@@ -145,7 +143,7 @@ impl Machine {
 
         let mut members: Vec<NodeId> = isr.iter().map(|state| state.broker_id).collect();
         members.sort_unstable();
-        let are_distinct = members.windows(2).all(|pair| pair.first() != pair.last());
+        let are_distinct = members.windows(2).all(|pair| pair[0] != pair[1]);
         let are_replicas = members.iter().all(|node| partition.replicas.contains(node));
         let has_leader = members.contains(&partition.leader);
         if members.is_empty() || !are_distinct || !are_replicas || !has_leader {
@@ -153,10 +151,10 @@ impl Machine {
         }
 
         // After an unclean election the leader stays alone in the in-sync set until it reports that its log is
-        // recovered.
-        let recovering = recovery(proposal)? == LeaderRecoveryState::Recovering;
-        let recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
-        if recovering && (members.len() > 1 || recovered) {
+        // recovered. A leader that has recovered cannot go back to recovering.
+        let proposes_recovering = recovery(proposal)? == LeaderRecoveryState::Recovering;
+        let has_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
+        if proposes_recovering && (members.len() > 1 || has_recovered) {
             return Err(ErrorCode::InvalidRequest);
         }
 

@@ -58,11 +58,11 @@ pub(crate) struct Candidate {
     /// What the broker has reported about its log of the partition; `None` until it has reported.
     pub(crate) holding: Option<Holding>,
     /// Whether its broker has run for [`START_MS`].
-    pub(crate) has_waited: bool,
+    pub(crate) has_run_long_enough: bool,
     /// Whether it is in sync or eligible.
     pub(crate) is_complete: bool,
     /// Whether its broker and its log directory serve.
-    pub(crate) may_lead: bool,
+    pub(crate) is_serving: bool,
 }
 
 impl Candidate {
@@ -87,7 +87,7 @@ impl Candidate {
 /// The *best copy* is the log with the highest last leader epoch, and then the highest end offset.
 /// Returns `None` while the election must wait.
 ///
-/// A replica *serves* (`may_lead`) if its broker and its disk work. Its `holding` is what its
+/// A replica *serves* if its broker and its disk work. Its `holding` is what its
 /// broker has reported about the log, or `None` before the report. The best copy among the replicas
 /// that serve wins in three cases:
 ///
@@ -99,7 +99,7 @@ pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<Nod
 
     // Only a replica whose broker and disk work can win. `max_by_key` returns the last of equal
     // copies, so the list is reversed to favour the preferred leader.
-    let serving: Vec<_> = candidates.iter().filter(|candidate| candidate.may_lead).collect();
+    let serving: Vec<_> = candidates.iter().filter(|candidate| candidate.is_serving).collect();
     let best = **serving
         .iter()
         .rev()
@@ -129,7 +129,7 @@ pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<Nod
     // broker has run for `START_MS`: after a power loss the brokers return together, and the first
     // to return need not have the best copy.
     let may_lose_records =
-        election == Election::Forced || (election == Election::Unclean && best.has_waited);
+        election == Election::Forced || (election == Election::Unclean && best.has_run_long_enough);
 
     let is_only_replica = candidates.len() == 1;
     (is_only_replica || is_best_of_all || (may_lose_records && is_best_serving)).then_some(best.id)
@@ -138,7 +138,7 @@ pub(crate) fn choose(candidates: &[Candidate], election: Election) -> Option<Nod
 impl Machine {
     /// The replicas of a partition with their reports. `None` if the broker of some replica does
     /// not support such reports: then Kafka's rules apply. The caller sets `is_complete` and
-    /// `may_lead`.
+    /// `is_serving`, which depend on the election.
     pub(crate) fn candidates(
         &self,
         id: TopicIdPartition,
@@ -146,8 +146,9 @@ impl Machine {
     ) -> Option<Vec<Candidate>> {
         let mut candidates = Vec::with_capacity(partition.replicas.len());
         for &node in &partition.replicas {
-            let epoch = self.broker(node).map(|broker| broker.epoch);
-            let cannot_report = epoch.is_some() && !RECOVERY.is_on_broker(self.image(), node);
+            let broker_epoch = self.broker(node).map(|broker| broker.epoch);
+            let is_registered = broker_epoch.is_some();
+            let cannot_report = is_registered && !RECOVERY.is_on_broker(self.image(), node);
             // `is_planted` switches on a deliberate bug, which the simulator must find.
             if cannot_report || faults::is_planted("disaster-last-leader-leads") {
                 return None;
@@ -155,19 +156,23 @@ impl Machine {
 
             // A report counts only if it is from the broker's current incarnation, and was made in
             // the partition's current leader epoch. Otherwise the log may have changed since.
-            let latest =
-                self.log_reports.0.get(&node).filter(|latest| Some(latest.broker_epoch) == epoch);
-            let holding = latest
-                .and_then(|latest| latest.report.get(&id))
+            let current_reports = self
+                .log_reports
+                .0
+                .get(&node)
+                .filter(|current_reports| Some(current_reports.broker_epoch) == broker_epoch);
+            let holding = current_reports
+                .and_then(|current_reports| current_reports.report.get(&id))
                 .filter(|(leader_epoch, _)| *leader_epoch == partition.leader_epoch)
                 .map(|(_, holding)| *holding);
             candidates.push(Candidate {
                 id: node,
                 holding,
-                has_waited: latest
-                    .is_some_and(|latest| latest.last_heard - latest.first_heard >= START_MS),
+                has_run_long_enough: current_reports.is_some_and(|current_reports| {
+                    current_reports.last_heard - current_reports.first_heard >= START_MS
+                }),
                 is_complete: false,
-                may_lead: false,
+                is_serving: false,
             });
         }
         Some(candidates)

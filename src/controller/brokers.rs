@@ -83,7 +83,7 @@ impl Machine {
     /// the broker's registered epoch has a session.
     pub(crate) fn count_heartbeat(&mut self, broker: NodeId, epoch: i64, now: Millis) {
         if self.broker(broker).is_some_and(|registration| registration.epoch == epoch) {
-            self.heartbeats.contact(broker, epoch, now);
+            self.heartbeats.renew_session(broker, epoch, now);
         }
     }
 
@@ -106,8 +106,7 @@ impl Machine {
             return Decision::reply(BrokerHeartbeatResponse { error_code, ..Default::default() });
         };
 
-        // Renew the broker's session.
-        self.heartbeats.contact(id, epoch, now);
+        self.heartbeats.renew_session(id, epoch, now);
         self.store_log_report(request, now);
         let heartbeat = Heartbeat {
             metadata_offset: request.current_metadata_offset,
@@ -115,8 +114,8 @@ impl Machine {
             wants_fence: request.want_fence || self.has_failed_while_fenced(request),
             wants_shut_down: request.want_shut_down,
             registered_at,
-            leads: self.index.has_leaderships(id),
-            leaving: self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown),
+            has_leaderships: self.index.has_leaderships(id),
+            is_shutting_down: self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown),
         };
 
         let (current, next) = self.heartbeats.next_state(id, &heartbeat);
@@ -131,9 +130,9 @@ impl Machine {
             }
         }
 
-        // Note whether the broker is now fenced, and how far it has read the metadata. Do so before
-        // the records are committed, because the next heartbeat may come sooner.
-        self.heartbeats.touch(id, next.fenced(), request.current_metadata_offset);
+        // Note the new state before its records are committed, because the next heartbeat may come
+        // before the commit.
+        self.heartbeats.note_state(id, next.fenced(), request.current_metadata_offset);
         self.report_directories(request, &mut records);
         // Hold the elections that the reported log ends allow, but only if there are no other
         // records: two changes of one partition would both start from its present state. Nothing is
@@ -143,9 +142,10 @@ impl Machine {
         }
 
         if next == BrokerState::ControlledShutdown {
-            // Brokers that have read up to `last` know that the stopping broker leads no partition.
-            let last = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
-            self.heartbeats.begin_shutdown(id, last);
+            // Brokers that have read up to `last_offset` know that the stopping broker leads no
+            // partition.
+            let last_offset = self.next_offset + i64::try_from(records.len()).unwrap_or(0) - 1;
+            self.heartbeats.begin_shutdown(id, last_offset);
         }
         if next.should_shut_down() {
             // The broker's next incarnation need not wait for this session to expire.

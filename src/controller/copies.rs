@@ -104,17 +104,19 @@ fn changes_for_setting(
             let Some(id) = id else { return Vec::new() };
             // A client that does not know this setting drops it when it uses AlterConfigs. That
             // must not turn encryption off. So besides the duplicate, a second entry holds the
-            // *former* master key, with which new replicas are still encrypted. That entry is
-            // removed when a key is set, says "no key" after a deletion by name, and otherwise
-            // takes the old value.
-            let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
-            let former = match value {
+            // *former* master key, with which new replicas are still encrypted.
+            let old_key = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
+            let former_key = match value {
+                // The topic has a key again, so the former one is not needed.
                 Some(_) => None,
+                // The key is deleted on purpose, so encryption ends.
                 None if deletes_by_name => Some(NO_MASTER_KEY),
-                None => before.filter(|name| !matches!(*name, "" | NO_MASTER_KEY)),
+                // The key may have been dropped by accident, so remember it.
+                None => old_key.filter(|name| !matches!(*name, "" | NO_MASTER_KEY)),
             };
-            let former = (topic_copy_name(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
-            vec![(topic_copy_name(key, id), value.clone()), former]
+            let former_key_change =
+                (topic_copy_name(FORMER_ENCRYPTION_KEY, id), former_key.map(str::to_owned));
+            vec![(topic_copy_name(key, id), value.clone()), former_key_change]
         }
         ResourceType::TOPIC if is_own(ResourceType::TOPIC, key) => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));

@@ -107,18 +107,17 @@ impl Machine {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
 
-        // A new directory does not trigger an election: the broker leads or follows as before. But
-        // a partition may have had no leader because this directory was unknown. The closure tells
-        // who may lead: the present leader, or a replica in an online directory, if its broker is
-        // active. For `broker` it judges by the new directory, which the metadata does not have
-        // yet.
+        // The present leader stays, whatever its directory. But a partition without a leader may
+        // get one, now that this directory is known. The metadata does not have the new directory
+        // yet, so the replica of `broker` is judged by `is_online`.
         let is_online =
             self.broker(broker).is_some_and(|registration| registration.has_online_dir(directory));
-        let mut change = self.change(topic, id.partition, partition, move |node| {
+        let may_lead = move |node| {
             let has_online_replica =
                 if node == broker { is_online } else { self.has_online_directory(node, partition) };
             self.is_active(node) && (node == partition.leader || has_online_replica)
-        });
+        };
+        let mut change = self.change(topic, id.partition, partition, may_lead);
 
         change.set_directory(broker, directory);
         // A replica that is eligible to lead (KIP-966) but not in sync stops being eligible when

@@ -55,7 +55,7 @@ pub(crate) struct Change<'a> {
     partition: &'a PartitionRegistration,
     rules: Rules,
     /// Whether a replica may lead now, as far as its broker and its log directory are concerned.
-    acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
+    may_lead: Box<dyn Fn(NodeId) -> bool + 'a>,
     default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
     /// The replicas with their reported logs; `None` if some broker cannot report them.
     candidates: Box<dyn Fn() -> Option<Vec<Candidate>> + 'a>,
@@ -76,13 +76,14 @@ pub(crate) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// Starts from `partition`. `acceptable` tells whether a replica may lead now, and `default_directory` where a
-    /// broker puts a replica without an assigned directory. `candidates` gives the replicas' logs, if all report them.
+    /// Starts from `partition`. `may_lead` tells whether a replica may lead now, and
+    /// `default_directory` where a broker puts a replica without an assigned directory.
+    /// `candidates` gives the replicas' logs, if all report them.
     pub(crate) fn new(
         id: TopicIdPartition,
         partition: &'a PartitionRegistration,
         rules: Rules,
-        acceptable: Box<dyn Fn(NodeId) -> bool + 'a>,
+        may_lead: Box<dyn Fn(NodeId) -> bool + 'a>,
         default_directory: Box<dyn Fn(NodeId) -> Uuid + 'a>,
         candidates: Box<dyn Fn() -> Option<Vec<Candidate>> + 'a>,
     ) -> Self {
@@ -92,7 +93,7 @@ impl<'a> Change<'a> {
             id,
             partition,
             rules,
-            acceptable,
+            may_lead,
             default_directory,
             candidates,
             election: Election::Online,
@@ -127,15 +128,13 @@ impl<'a> Change<'a> {
         self.populate_elr();
         self.elect(&mut record);
 
-        if record.leader == NO_LEADER_CHANGE
-            && !contains_all(&self.replicas, &self.partition.replicas)
-        {
+        let removes_replica = !contains_all(&self.replicas, &self.partition.replicas);
+        if record.leader == NO_LEADER_CHANGE && removes_replica {
             // Raise the leader epoch, by naming the same leader, to fence a replica that is removed.
             record.leader = self.partition.leader;
         }
-        // Each `record_…` call copies fields into `record` if they have changed. This one does so
-        // for the in-sync set and the eligible set.
-        self.record_sets(&mut record);
+        // Each `record_…` call copies fields into `record` if they have changed.
+        self.record_isr_and_elr(&mut record);
         let shrinks_isr =
             record.isr.as_ref().is_some_and(|isr| !contains_all(isr, &self.partition.isr));
         if self.rules.epoch_on_shrink && record.leader == NO_LEADER_CHANGE && shrinks_isr {
@@ -290,19 +289,20 @@ impl<'a> Change<'a> {
 
         // No available replica is known to have all committed records. Compare the logs if
         // possible.
-        let is_unclean = matches!(self.election, Election::Unclean | Election::Forced);
+        let allows_unclean = matches!(self.election, Election::Unclean | Election::Forced);
         // A deliberate bug, which the simulator must find: skip the comparison.
-        let is_planted = is_unclean && faults::is_planted("disaster-first-replica-leads");
+        let skips_comparison = allows_unclean && faults::is_planted("disaster-first-replica-leads");
         if let Some(mut candidates) = (self.candidates)()
-            && !is_planted
+            && !skips_comparison
         {
             candidates.retain(|candidate| self.replicas.contains(&candidate.id));
             for candidate in &mut candidates {
                 let id = candidate.id;
                 candidate.is_complete = self.isr.contains(&id) || self.elr.contains(&id);
-                candidate.may_lead = (self.acceptable)(id);
+                candidate.is_serving = (self.may_lead)(id);
             }
             let best = best_copy::choose(&candidates, self.election);
+            // Even the best log may lack committed records, so its election counts as unclean.
             return (best.unwrap_or(NO_LEADER), best.is_some());
         }
 
@@ -311,8 +311,8 @@ impl<'a> Change<'a> {
         if let Some(last) = self.last_known_leader() {
             return (last, true);
         }
-        match self.replicas.iter().copied().find(|&replica| (self.acceptable)(replica)) {
-            Some(working) if is_unclean => (working, true),
+        match self.replicas.iter().copied().find(|&replica| (self.may_lead)(replica)) {
+            Some(working) if allows_unclean => (working, true),
             _ => (NO_LEADER, false),
         }
     }
@@ -324,7 +324,7 @@ impl<'a> Change<'a> {
         } else {
             self.isr.contains(&replica)
         };
-        is_complete && (self.acceptable)(replica)
+        is_complete && (self.may_lead)(replica)
     }
 
     /// Without in-sync and eligible replicas, Kafka elects the last known leader (KIP-966, "balanced").
@@ -333,13 +333,13 @@ impl<'a> Change<'a> {
             return None;
         }
         match self.partition.last_known_elr.as_slice() {
-            &[last] if (self.acceptable)(last) => Some(last),
+            &[last] if (self.may_lead)(last) => Some(last),
             _ => None,
         }
     }
 
     /// Puts the in-sync set and the eligible set into `record`, if they have changed.
-    fn record_sets(&mut self, record: &mut PartitionChangeRecord) {
+    fn record_isr_and_elr(&mut self, record: &mut PartitionChangeRecord) {
         // `record.isr` is already set only after an unclean election, which ends all eligibility.
         if record.isr.is_some() || !self.rules.elr {
             self.elr.clear();

@@ -149,7 +149,10 @@ impl Machine {
             KRAFT_VERSION => {
                 // The quorum decides about an upgrade. The actor has asked it before this decision.
                 let refusal = self.settings.kraft_refusal.clone();
-                return refusal.map_or(Ok(None), Err);
+                return match refusal {
+                    Some(error) => Err(error),
+                    None => Ok(None),
+                };
             }
             _ => {
                 if let Err(why) = check_dependencies(name, level, proposed) {

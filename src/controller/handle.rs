@@ -75,19 +75,19 @@ impl ControllerHandle {
 
         let misdirected = context.misdirected.clone();
         let (answer, answered) = oneshot::channel();
-        let asking = async {
+        let round_trip = async {
             self.actor
                 .ask(Ask { request, context, answer })
                 .await
                 .map_err(|_| ErrorCode::NotController)?;
             answered.await.map_err(|_| ErrorCode::NotController)?
         };
-        let answer = tokio::time::timeout(time_limit, asking)
+        let answer = tokio::time::timeout(time_limit, round_trip)
             .await
             .unwrap_or(Err(ErrorCode::RequestTimedOut));
 
-        // A request that a broker has forwarded comes with this flag. Setting it makes the envelope
-        // itself fail with NOT_CONTROLLER, which tells the broker that it has asked the wrong node.
+        // Only a request that a broker has forwarded has the flag `misdirected`. Setting it makes
+        // the envelope itself fail with NOT_CONTROLLER, so that the broker asks another node.
         if matches!(answer, Err(ErrorCode::NotController))
             && let Some(misdirected) = misdirected
         {

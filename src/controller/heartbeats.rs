@@ -53,9 +53,9 @@ pub(crate) struct Heartbeat {
     /// The offset of the broker's registration record. The broker stays fenced until it has read that far.
     pub(crate) registered_at: Offset,
     /// Whether the broker leads any partition.
-    pub(crate) leads: bool,
+    pub(crate) has_leaderships: bool,
     /// Whether the broker has begun to shut down. That is final for its current incarnation.
-    pub(crate) leaving: bool,
+    pub(crate) is_shutting_down: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ impl Heartbeats {
     }
 
     /// Counts a heartbeat of the broker `id` with this epoch.
-    pub(crate) fn contact(&mut self, id: NodeId, epoch: i64, now: Millis) {
+    pub(crate) fn renew_session(&mut self, id: NodeId, epoch: i64, now: Millis) {
         self.contacts.insert((id, epoch), now);
         self.assumed.remove(&(id, epoch));
         self.lost_since.remove(&id);
@@ -141,7 +141,7 @@ impl Heartbeats {
     /// Starts the session of a broker that an earlier controller has registered. It gets a full session before it is
     /// fenced, but a new registration need only wait until `until`.
     pub(crate) fn assume(&mut self, id: NodeId, epoch: i64, now: Millis, until: Millis) {
-        self.contact(id, epoch, now);
+        self.renew_session(id, epoch, now);
         self.assumed.insert((id, epoch), until);
     }
 
@@ -166,7 +166,7 @@ impl Heartbeats {
     }
 
     /// Notes whether the broker is fenced after a heartbeat, and how far it has read the metadata.
-    pub(crate) fn touch(&mut self, id: NodeId, fenced: bool, metadata_offset: Offset) {
+    pub(crate) fn note_state(&mut self, id: NodeId, fenced: bool, metadata_offset: Offset) {
         self.register(id, fenced);
         if let Some(broker) = self.brokers.get_mut(&id) {
             broker.metadata_offset = metadata_offset;
@@ -234,7 +234,7 @@ impl Heartbeats {
         };
         if let Some(shutdown_offset) = broker.shutdown_offset {
             let others_have_read = shutdown_offset <= self.lowest_active_offset();
-            let next = if !heartbeat.leads && others_have_read {
+            let next = if !heartbeat.has_leaderships && others_have_read {
                 BrokerState::ShutdownNow
             } else {
                 BrokerState::ControlledShutdown
@@ -261,7 +261,7 @@ fn next_state_when_fenced(heartbeat: &Heartbeat) -> BrokerState {
     if heartbeat.wants_shut_down {
         BrokerState::ShutdownNow
     } else if !heartbeat.wants_fence
-        && !heartbeat.leaving
+        && !heartbeat.is_shutting_down
         && heartbeat.metadata_offset >= heartbeat.registered_at
     {
         BrokerState::Unfenced
@@ -274,7 +274,7 @@ fn next_state_when_unfenced(heartbeat: &Heartbeat) -> BrokerState {
     match (heartbeat.wants_fence, heartbeat.wants_shut_down) {
         (true, true) => BrokerState::ShutdownNow,
         (true, false) => BrokerState::Fenced,
-        (false, true) if heartbeat.leads => BrokerState::ControlledShutdown,
+        (false, true) if heartbeat.has_leaderships => BrokerState::ControlledShutdown,
         (false, true) => BrokerState::ShutdownNow,
         (false, false) => BrokerState::Unfenced,
     }
@@ -288,7 +288,7 @@ mod tests {
     fn a_paused_controller_extends_broker_sessions() {
         let mut heartbeats = Heartbeats::new(9_000);
         heartbeats.register(1, false);
-        heartbeats.contact(1, 5, 1_000);
+        heartbeats.renew_session(1, 5, 1_000);
         heartbeats.extend_sessions(15_000, 20_000);
         assert_eq!(heartbeats.take_expired(20_000), None);
         assert_eq!(heartbeats.take_expired(25_001), Some((1, 5)));

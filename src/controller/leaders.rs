@@ -103,11 +103,11 @@ impl Machine {
 
         // A preferred election is not needed if it changes nothing. An unclean one is not needed if there is any
         // leader, because it may lose data.
-        let needless = match election {
+        let is_needless = match election {
             Election::Preferred => partition.replicas.first() == Some(&partition.leader),
             _ => partition.leader != NO_LEADER,
         };
-        if needless {
+        if is_needless {
             return Err(ErrorCode::ElectionNotNeeded.into());
         }
         if let Some(record) = self.election_record(topic, index, partition, election) {

@@ -166,7 +166,8 @@ impl Machine {
             }
             // `index` finds the partitions of a broker or a log directory.
             for (id, partition) in topic.registrations() {
-                self.index.update(id, None, Some(partition));
+                let before = None;
+                self.index.update(id, before, Some(partition));
             }
         }
 
@@ -267,7 +268,8 @@ impl Machine {
 
         match request {
             Request::CreateTopics(request) => {
-                // Who asks and when, which is stored if `vltava undo` restores a topic.
+                // The stamp says who asks and when. It is stored if the request restores a deleted
+                // topic for `vltava undo`.
                 let stamp = self.stamp(context, now);
                 self.create_topics(request, permits, Some(&stamp)).map(Reply::CreateTopics)
             }
@@ -343,7 +345,7 @@ impl Machine {
         }
 
         // Each `take_…` tells whether its task is due, and if so sets the next time. A task does a
-        // limited amount of work in one run; if more is left, `…_again` makes it due at once.
+        // limited amount of work in one run. If more is left, the task becomes due again at once.
         let settings = &self.settings;
         if self.timers.take_balance(settings, now) {
             let (records, has_more) = self.balance_leaders();
@@ -393,7 +395,7 @@ impl Machine {
         );
         self.next_offset = offset + 1;
         // Any record postpones the no-op record that an idle controller writes.
-        self.timers.wrote(&self.settings, now);
+        self.timers.postpone_idle_record(&self.settings, now);
 
         // The partitions before the change, so that the index can drop their old entries.
         let before: Vec<_> = self

@@ -38,12 +38,13 @@ pub(crate) fn check_change(
     // The settings that refine `masked.tags`, such as the tags with pseudonyms, must agree.
     check_details(image, config, &after)?;
 
+    // Collect the tags that the caller must be allowed to read.
     let mut uncovered = masks::uncovered_tags(&before, &after);
     if masks::changes_pseudonyms(&before, &after) {
         uncovered.extend(listed(&after, PSEUDONYM_TAGS));
     }
-    let mut needed = uncovered.into_iter().map(|tag| tag_resource(tag, topic));
-    if let Some(name) = needed.find(|name| !visible_tags.contains(name)) {
+    let mut needed_resources = uncovered.into_iter().map(|tag| tag_resource(tag, topic));
+    if let Some(name) = needed_resources.find(|name| !visible_tags.contains(name)) {
         let why = format!("This change would uncover masked fields, and needs Read on {name}.");
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
     }

@@ -48,10 +48,10 @@ pub(super) fn decide_link(
         }
     };
     // The request's entries are the link's settings, except for the one that names the action.
-    for config in resource.configs.iter().filter(|config| config.name != ACTION) {
-        match &config.value {
-            Some(value) => after.settings.insert(config.name.clone(), value.clone()),
-            None => after.settings.remove(&config.name),
+    for entry in resource.configs.iter().filter(|entry| entry.name != ACTION) {
+        match &entry.value {
+            Some(value) => after.settings.insert(entry.name.clone(), value.clone()),
+            None => after.settings.remove(&entry.name),
         };
     }
 
@@ -59,8 +59,8 @@ pub(super) fn decide_link(
         check_unused(image, name)?;
         after.settings.clear();
     } else {
-        let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
-        validate_link(&after, before.as_ref(), &given)
+        let given_keys: Vec<_> = resource.configs.iter().map(|entry| entry.name.as_str()).collect();
+        validate_link(&after, before.as_ref(), &given_keys)
             .map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
 

@@ -70,7 +70,6 @@ impl Machine {
         self.check_registration(request, now)?;
 
         let id = request.broker_id;
-        let existing = self.broker(id).map(|broker| (broker.incarnation_id, broker.epoch));
         let mut record = RegisterBrokerRecord {
             broker_id: id,
             incarnation_id: request.incarnation_id,
@@ -86,26 +85,16 @@ impl Machine {
 
         let mut records = Vec::new();
         match self.broker(id).filter(|broker| broker.incarnation_id == request.incarnation_id) {
-            Some(same) => {
-                record.fenced = same.fenced;
-                record.in_controlled_shutdown = same.in_controlled_shutdown;
-                record.broker_epoch = same.epoch;
+            Some(same_incarnation) => {
+                record.fenced = same_incarnation.fenced;
+                record.in_controlled_shutdown = same_incarnation.in_controlled_shutdown;
+                record.broker_epoch = same_incarnation.epoch;
             }
             None => {
-                // A broker that stopped cleanly stored its epoch on its disk, and registers with it
-                // (KIP-966, since version 3). Then everything that it had acknowledged was synced.
-                // For an unknown broker use −2, which matches no request.
-                let known_epoch = existing.map_or(-2, |(_, epoch)| epoch);
-                // If a log directory is missing, its records are lost, so the shutdown does not count as clean.
-                let has_all_directories = self.broker(id).is_none_or(|broker| {
-                    broker.log_dirs.iter().all(|dir| request.log_dirs.contains(dir))
-                });
-                let clean = version >= 3
-                    && known_epoch == request.previous_broker_epoch
-                    && has_all_directories;
+                let has_stopped_cleanly = self.has_stopped_cleanly(request, version);
                 // Take the previous incarnation out of its in-sync sets. After an unclean stop its
                 // replicas may lack records, and so are no longer eligible to lead either.
-                self.broker_shut_down(id, clean, &mut records);
+                self.broker_shut_down(id, has_stopped_cleanly, &mut records);
                 // The epoch is the offset of the first of these records, which is unique to this registration.
                 record.broker_epoch = self.next_offset;
                 self.heartbeats.remove(id);
@@ -122,6 +111,21 @@ impl Machine {
             self.image().features.metadata_version().register_broker_record_version(),
         ));
         Ok((broker_epoch, records))
+    }
+
+    /// Whether the previous incarnation of the registering broker stopped cleanly, so that
+    /// everything that it had acknowledged is on its disks. `version` is that of the request.
+    fn has_stopped_cleanly(&self, request: &BrokerRegistrationRequest, version: i16) -> bool {
+        let previous = self.broker(request.broker_id);
+
+        // A broker that stops cleanly stores its epoch on its disk, and registers with it (KIP-966,
+        // since version 3). For an unknown broker use −2, which matches no request.
+        let known_epoch = previous.map_or(-2, |broker| broker.epoch);
+        // If a log directory is missing, its records are lost.
+        let has_all_directories = previous
+            .is_none_or(|broker| broker.log_dirs.iter().all(|dir| request.log_dirs.contains(dir)));
+
+        version >= 3 && known_epoch == request.previous_broker_epoch && has_all_directories
     }
 
     /// Checks whether a broker may register: it belongs to this cluster, no live broker has its id, and it supports the

@@ -34,7 +34,7 @@ pub(crate) fn alter(
         request.upsertions.iter().map(|asked| (asked.name.as_str(), upsertion_record(asked)));
     for (user, verdict) in deletions.chain(upsertions) {
         let verdict = match users.get(user) {
-            // The first error of a user counts.
+            // A user who appears again keeps an earlier error, and loses an earlier success.
             Some(Err(_)) => continue,
             Some(Ok(_)) => Err(ApiError::new(
                 ErrorCode::DuplicateResource,

@@ -24,15 +24,15 @@ impl Machine {
         let mut reasons = Vec::new();
         for ability in support::ALL {
             let Ability { rule, lacked_by, harm, remedy, .. } = ability;
-            let refuses =
+            let is_required_of_node =
                 *rule == Rule::RefusesNodes || (is_broker && *rule == Rule::RefusesBrokers);
             // `ability.user` names something that needs the ability, such as "topic 'orders'".
-            if refuses
+            if is_required_of_node
                 && !features.iter().any(|name| ability.is_proved_by(name))
-                && let Some(user) = ability.user(self.image(), &self.settings.config)
+                && let Some(used_by) = ability.user(self.image(), &self.settings.config)
             {
                 reasons.push(format!(
-                    "The node cannot join because of {user}. It runs {lacked_by}, so it {harm}. To let it join, \
+                    "The node cannot join because of {used_by}. It runs {lacked_by}, so it {harm}. To let it join, \
                      {remedy}."
                 ));
             }

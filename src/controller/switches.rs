@@ -169,7 +169,8 @@ fn open_for_writes(
         ));
     }
 
-    // The mirror has stopped gracefully (`is_in_order`), and replaces its source by a switch.
+    // Mark the mirror as stopped gracefully (`is_in_order`), and note that the topic has taken over
+    // from its source by a switch.
     let handover = Some(Handover::Switched);
     records.push(mirror_record(
         topic.id,
@@ -218,29 +219,7 @@ impl Machine {
         let mut records = vec![switch_record(peer, &next)];
         match next.stage {
             // The switch begins, on either side.
-            Stage::Awaiting | Stage::Leaving => {
-                // All nodes must support switches.
-                self.check_nodes()?;
-                let link =
-                    mirrors::link(image, &next.link).ok_or_else(|| link_not_found(&next.link))?;
-                // Clients cannot move over a link that renames topics, nor over an "offer": the
-                // source's end of a link, which only opens connections.
-                if link.prefix().is_some() || link.is_offer() {
-                    return Err(policy_violation(format!(
-                        "No client can move over the cluster mirror '{}'.",
-                        link.name
-                    )));
-                }
-                // Each fence names its switch by a serial number, so a fence that is left shows an
-                // unfinished switch. Serial 0 marks the fence of a failover, which does not count.
-                if switches::under_way(image).is_some()
-                    || switches::fences(image).any(|(_, fence)| fence.serial > 0)
-                {
-                    return Err(policy_violation(
-                        "Another switch is not finished. Finish it, or take it back.".to_owned(),
-                    ));
-                }
-            }
+            Stage::Awaiting | Stage::Leaving => self.check_switch_may_begin(&next)?,
             // The switch is taken back, so its topics take writes again.
             Stage::Staying => records.extend(lift_fences(image, |fence| {
                 fence.peer == peer && fence.serial == next.serial
@@ -287,6 +266,35 @@ impl Machine {
         records
     }
 
+    /// Checks that all nodes support switches, that clients can move over the link of `switch`, and
+    /// that no other switch is unfinished.
+    fn check_switch_may_begin(&self, switch: &Switch) -> Result<(), ApiError> {
+        let image = self.image();
+        self.check_nodes()?;
+
+        // Clients cannot move over a link that renames topics, nor over an "offer": the source's
+        // end of a link, which only opens connections.
+        let link =
+            mirrors::link(image, &switch.link).ok_or_else(|| link_not_found(&switch.link))?;
+        if link.prefix().is_some() || link.is_offer() {
+            return Err(policy_violation(format!(
+                "No client can move over the cluster mirror '{}'.",
+                link.name
+            )));
+        }
+
+        // Each fence names its switch by a serial number, so a fence that is left shows an
+        // unfinished switch. Serial 0 marks the fence of a failover, which does not count.
+        if switches::under_way(image).is_some()
+            || switches::fences(image).any(|(_, fence)| fence.serial > 0)
+        {
+            return Err(policy_violation(
+                "Another switch is not finished. Finish it, or take it back.".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Fences a topic against writes, because its clients move to the other cluster. With the
     /// action `open` it does the opposite, for the destination: it lets a mirrored topic take
     /// writes.
@@ -299,16 +307,17 @@ impl Machine {
             return open_for_writes(image, topic, &id, resource);
         }
 
-        let fence = switches::fence_of(image, topic.id);
+        let existing_fence = switches::fence_of(image, topic.id);
         // A repeated request changes nothing.
-        if fence.as_ref() == Some(&id) {
+        if existing_fence.as_ref() == Some(&id) {
             return Ok(Vec::new());
         }
-        if id.serial > 0 {
-            // A serial number above 0 names a switch, which must be in the stage that fences
-            // topics.
+        // The serial number 0 stands for a failover, and any higher one names a switch.
+        let is_for_switch = id.serial > 0;
+        if is_for_switch {
+            // A switch fences topics only in this stage.
             switches::in_stage(image, &id, &[Stage::Leaving]).ok_or_else(wrong_stage)?;
-            if fence.is_some() || mirrors::is_mirrored(image, name) {
+            if existing_fence.is_some() || mirrors::is_mirrored(image, name) {
                 return Err(policy_violation(format!(
                     "Topic '{name}' takes no writes in this cluster either."
                 )));

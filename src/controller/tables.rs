@@ -51,23 +51,25 @@ fn swap_record(
 ) -> Result<VersionedRecord, &'static str> {
     let name = &resource.resource_name;
     // The request has the entry that its sender expects, and the new one. `None` means no table.
-    let [before, after] = swapped(resource).ok_or("The entry of the table cannot be read.")?;
-    let present = tables::entry(image, name);
+    let [expected, replacement] =
+        swapped(resource).ok_or("The entry of the table cannot be read.")?;
+    let current = tables::entry(image, name);
     let key = format!("{TABLE}{name}");
 
     // An entry that a later release has written must not be changed. The one exception: it may be
     // removed, which drops the table, if this release can read it apart from some unknown fields.
-    if is_unreadable(image, &key) && (present.is_none() || after.is_some()) {
+    let drops_readable_table = current.is_some() && replacement.is_none();
+    if is_unreadable(image, &key) && !drops_readable_table {
         return Err(
             "A later release has written the table's entry, so this one does not change it.",
         );
     }
-    if present != before && present != after {
+    if current != expected && current != replacement {
         return Err("The table has changed meanwhile.");
     }
 
-    if let Some(Entry { topic_id, folder, metadata, is_external, .. }) = &after {
-        let is_new_table = present.is_none_or(|entry| entry.topic_id != *topic_id);
+    if let Some(Entry { topic_id, folder, metadata, is_external, .. }) = &replacement {
+        let is_new_table = current.is_none_or(|entry| entry.topic_id != *topic_id);
         if is_new_table {
             check_needs_table(image, *topic_id)?;
         }
@@ -81,7 +83,7 @@ fn swap_record(
         }
     }
 
-    let record = own_settings::record(key, after.as_ref().map(encode));
+    let record = own_settings::record(key, replacement.as_ref().map(encode));
     Ok((MetadataRecord::Config(record), 0))
 }
 
@@ -163,7 +165,9 @@ pub(crate) fn check_growth(image: &Image, topic: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::PolicyViolation, why))
 }
 
-/// Checks that a topic whose `settings` ask for a table can have one.
+/// Checks that a topic whose `settings` ask for a table can have one. It must be neither internal
+/// nor encrypted, and every broker must support tables. The mode `last`, a table with only the last
+/// value of each key, needs further support.
 fn check_mode(
     image: &Image,
     config: &Config,
@@ -178,8 +182,6 @@ fn check_mode(
         .is_ok_and(|log_config| log_config.encryption_key.is_some())
     {
         "it is encrypted, and a table would have its records in clear.".to_owned()
-    // Every broker must be able to write tables, and also the mode `last` if the topic uses it: a
-    // table with only the last value of each key.
     } else if let Some(id) = support::TABLES.broker_without(image) {
         format!("broker {id} runs {}.", support::TABLES.lacked_by)
     } else if mode_in(settings) == Some(tables::Mode::Last)

@@ -31,7 +31,7 @@ impl Timers {
     }
 
     /// Restarts the idle timer after a write.
-    pub(crate) fn wrote(&mut self, settings: &Settings, now: Millis) {
+    pub(crate) fn postpone_idle_record(&mut self, settings: &Settings, now: Millis) {
         if self.idle.is_some() {
             self.idle = settings.idle_interval_ms.map(|interval| now + interval);
         }

@@ -54,7 +54,10 @@ fn stored_settings(image: &Image, kind: ResourceType, name: &str) -> Settings {
 }
 
 /// The topic as rules see it: once for each number of replicas that its partitions have.
-fn views<'a>(topic: &'a TopicImage, settings: &'a Settings) -> impl Iterator<Item = Topic<'a>> {
+fn views_by_replica_count<'a>(
+    topic: &'a TopicImage,
+    settings: &'a Settings,
+) -> impl Iterator<Item = Topic<'a>> {
     let counts: BTreeSet<_> =
         topic.partitions.iter().map(|(_, partition)| final_replica_count(partition)).collect();
     let name = &*topic.name;
@@ -75,7 +78,7 @@ pub fn check_partition_count(image: &Image, config: &Config, name: &str, count: 
     };
     let partitions = usize::try_from(count).unwrap_or(0).max(topic.partitions.len());
     let settings = stored_settings(image, ResourceType::TOPIC, name);
-    let broken = views(topic, &settings)
+    let broken = views_by_replica_count(topic, &settings)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { partitions, ..before }));
     refuse_if_broken(name, broken)
 }
@@ -140,15 +143,16 @@ pub(crate) fn check_settings(
 
     // A mirror must follow its source even against a rule: with a shorter retention, for example,
     // it would lose records. Only a newly broken rule is refused, so the mirrored changes are put
-    // into the `former` settings too, as if the topic had always had them.
+    // into `former_settings` too, as if the topic had always had them.
     let follows_source = may_sync_mirror && mirrors::is_mirrored(image, name);
-    let followed = changes
+    let mirrored_changes = changes
         .iter()
         .filter(|(key, _)| follows_source && keys::is_marked(TOPIC, key, Mark::Mirrored));
-    let former = apply_changes(stored_settings(image, kind, name), followed);
-    let settings = &apply_changes(former.clone(), changes);
-    // The partitions may differ in their number of replicas. `views` gives the topic once for each.
-    let broken = views(topic, &former)
+    let former_settings = apply_changes(stored_settings(image, kind, name), mirrored_changes);
+    let settings = &apply_changes(former_settings.clone(), changes);
+    // Check the topic once for each number of replicas that its partitions have. The rules are the
+    // same before and after the change.
+    let broken = views_by_replica_count(topic, &former_settings)
         .find_map(|before| rules.newly_broken(&rules, before, Topic { settings, ..before }));
     refuse_if_broken(name, broken)
 }
@@ -211,12 +215,12 @@ fn check_brokers(
     // Compute the rules, with the defaults that topics inherit, before and after the change. If
     // the inherited values stay the same, no topic can break a rule.
     let current = stored_settings(image, ResourceType::BROKER, name);
-    let former = rules_with(image, config, name, current.clone());
+    let former_rules = rules_with(image, config, name, current.clone());
     let rules = rules_with(image, config, name, apply_changes(current, changes));
-    let (Some(former), Some(rules)) = (former, rules) else {
+    let (Some(former_rules), Some(rules)) = (former_rules, rules) else {
         return Ok(());
     };
-    if rules.inherits_like(&former) {
+    if rules.inherits_like(&former_rules) {
         return Ok(());
     }
 
@@ -224,17 +228,17 @@ fn check_brokers(
     let no_settings = Settings::new();
     for topic in image.topics.iter().filter(|topic| !is_internal(config, &topic.name)) {
         // One broker's default affects only the topics with a replica there.
-        if broker.is_some_and(|id| {
-            !topic.partitions.iter().any(|(_, partition)| partition.is_replica(id))
-        }) {
+        let is_affected = broker.is_none_or(|id| {
+            topic.partitions.iter().any(|(_, partition)| partition.is_replica(id))
+        });
+        if !is_affected {
             continue;
         }
         let settings =
             image.configs.topic(&topic.name).map_or(&no_settings, |settings| &**settings);
-        // The topic itself does not change, only its defaults do, so it is the same view before and
-        // after. `views` gives the topic once for each number of replicas that its partitions have.
-        let broken =
-            views(topic, settings).find_map(|view| rules.newly_broken(&former, view, view));
+        // Only the defaults change, so the topic is the same view before and after.
+        let broken = views_by_replica_count(topic, settings)
+            .find_map(|view| rules.newly_broken(&former_rules, view, view));
         refuse_if_broken(&topic.name, broken)?;
     }
     Ok(())

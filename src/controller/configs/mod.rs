@@ -163,15 +163,17 @@ fn decide_each<C>(
     // (`topic.rule.*`). While there are such rules, `decide_resource` therefore refuses to change
     // an inherited broker setting if the request also names a topic or another broker.
     let related_kinds = [ResourceType::TOPIC.0, ResourceType::BROKER.0];
-    let has_related =
+    let names_several_topics_or_brokers =
         resources.iter().filter(|(kind, ..)| related_kinds.contains(kind)).count() > 1;
 
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(resources.len());
     for &(kind, name, configs) in &resources {
         let target = Target::new(image, config, requester.is_direct, kind, name);
-        let decided = if occurrences[&(kind, name)] == 1 {
-            let is_broker_beside_others = has_related && kind == ResourceType::BROKER.0;
+        let is_named_once = occurrences[&(kind, name)] == 1;
+        let decided = if is_named_once {
+            let is_broker_beside_others =
+                names_several_topics_or_brokers && kind == ResourceType::BROKER.0;
             to_changes(&target, configs).and_then(|changes| {
                 decide_resource(
                     image,

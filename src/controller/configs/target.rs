@@ -227,19 +227,19 @@ impl<'a> Target<'a> {
     /// replicas (ELR, KIP-966), if that feature is on.
     fn records(&self, changes: Changes, after: &Settings) -> Vec<VersionedRecord> {
         let mut records = Vec::with_capacity(changes.len());
-        let mut min_isr_changes = false;
+        let mut changes_min_isr = false;
         for (key, value) in changes {
             // Brokers read their files again at every change, so their settings are written even if nothing changes.
             let is_same = self.current.get(&key) == value.as_ref();
             if is_same && self.kind != ResourceType::BROKER {
                 continue;
             }
-            min_isr_changes |= key == MIN_INSYNC_REPLICAS && !is_same;
+            changes_min_isr |= key == MIN_INSYNC_REPLICAS && !is_same;
             records.push((MetadataRecord::Config(self.record(key, value)), 0));
         }
 
         if self.has_elr()
-            && min_isr_changes
+            && changes_min_isr
             && matches!(self.kind, ResourceType::TOPIC | ResourceType::BROKER)
         {
             // Clear the eligible leader replicas: they were determined under the old `min.insync.replicas`.
@@ -247,8 +247,8 @@ impl<'a> Target<'a> {
             let topic = if self.kind == ResourceType::TOPIC { self.name } else { "" };
             let clear = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
             records.push((MetadataRecord::ClearElr(clear), 0));
-            // A partition without a leader gets its eligible replicas back: they do not depend on
-            // `min.insync.replicas`.
+            // That record also clears the eligible replicas of partitions without a leader. Theirs
+            // do not depend on `min.insync.replicas`, so further records restore them.
             records.extend(self.restore_eligible(after));
         }
         records

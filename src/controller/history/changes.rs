@@ -95,7 +95,8 @@ fn describe_record(image: &Image, record: &MetadataRecord) -> Option<Event> {
             let levels = [image.features.level(&record.name), record.feature_level]
                 .map(|level| Some(level.to_string()));
             let is_secret = false;
-            let event = settings::describe_change(&record.name, "", levels, is_secret)?;
+            let owner_words = "";
+            let event = settings::describe_change(&record.name, owner_words, levels, is_secret)?;
             Event { kind: Kind::Cluster, ..event }
         }
         Record::UnregisterBroker(record) => unregistration_event("broker", record.broker_id),

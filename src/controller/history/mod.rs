@@ -53,8 +53,8 @@ impl Cause {
 }
 
 impl Machine {
-    /// The history events for the `records` of one decision. `asked` is the request that led to the
-    /// decision, or `None` if a timer did.
+    /// The history events for the `records` of one decision. `asked` is the request
+    /// that led to the decision, or `None` if a timer did.
     pub(crate) fn events(
         &self,
         asked: Option<(&ControllerRequest, &RequestContext)>,
@@ -98,21 +98,32 @@ impl Machine {
             _ => false,
         };
         let id = change.broker_id;
-        // `fenced` is positive to fence the broker, and negative to unfence it.
-        let (what, why) = match change.fenced {
+        let is_fenced = change.fenced > 0;
+        let is_unfenced = change.fenced < 0;
+        let (what, why) = if is_fenced && wants_shut_down {
             // The broker is fenced at the end of a controlled shutdown, whose beginning has an
             // event already.
-            1.. if wants_shut_down && self.broker(id)?.in_controlled_shutdown => return None,
-            1.. if wants_shut_down => ("began a controlled shutdown", None),
-            1.. if request.is_some() => ("was fenced", Some("it asked for that")),
-            1.. if self.heartbeats.has_lost_link(id) => {
-                ("was fenced", Some("its connections to the controller ended"))
+            if self.broker(id)?.in_controlled_shutdown {
+                return None;
             }
-            1.. => ("was fenced", Some("it sent no heartbeat for broker.session.timeout.ms")),
-            ..=-1 => ("began to serve", None),
-            _ if change.in_controlled_shutdown > 0 => ("began a controlled shutdown", None),
-            _ if !change.log_dirs.is_empty() => ("lost a log directory", None),
-            _ => return None,
+            ("began a controlled shutdown", None)
+        } else if is_fenced {
+            let why = if request.is_some() {
+                "it asked for that"
+            } else if self.heartbeats.has_lost_link(id) {
+                "its connections to the controller ended"
+            } else {
+                "it sent no heartbeat for broker.session.timeout.ms"
+            };
+            ("was fenced", Some(why))
+        } else if is_unfenced {
+            ("began to serve", None)
+        } else if change.in_controlled_shutdown > 0 {
+            ("began a controlled shutdown", None)
+        } else if !change.log_dirs.is_empty() {
+            ("lost a log directory", None)
+        } else {
+            return None;
         };
         Some(Cause::Broker(id, what, why))
     }
@@ -135,14 +146,12 @@ fn cause_from_request(request: &ControllerRequest, context: &RequestContext) -> 
         }
         ControllerRequest::AssignReplicasToDirs(request) => {
             let is_lost = request.directories.iter().any(|dir| dir.id == DIRECTORY_LOST);
-            (
-                request.broker_id,
-                if is_lost {
-                    "could not use its replica"
-                } else {
-                    "reported the disk of its replica"
-                },
-            )
+            let what = if is_lost {
+                "could not use its replica"
+            } else {
+                "reported the disk of its replica"
+            };
+            (request.broker_id, what)
         }
         _ => return Cause::Asked(context.is_from_client.then(|| context.principal.to_string())),
     };

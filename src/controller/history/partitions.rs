@@ -15,21 +15,21 @@ use vltava_raft::events::VersionedRecord;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     /// A reassignment is under way.
-    Moving,
+    ReassignmentRunning,
     /// This broker has left the in-sync set.
-    Left(NodeId),
+    LeftIsr(NodeId),
     /// This broker has joined the in-sync set.
-    Joined(NodeId),
+    JoinedIsr(NodeId),
     /// The replicas have changed, and no reassignment is under way any more.
-    Moved,
+    ReplicasChanged,
     NewLeader,
     UncleanLeader,
     NoLeader,
     LeaderAgain,
     /// The in-sync set has fallen below `min.insync.replicas`.
-    TooFew,
+    BelowMinIsr,
     /// The in-sync set has reached `min.insync.replicas` again.
-    Enough,
+    MinIsrReached,
 }
 
 /// The partitions with one effect, and the brokers from which and to which their leadership or
@@ -49,12 +49,12 @@ impl Machine {
         records: &[VersionedRecord],
         cause: &Cause,
     ) -> Vec<Event> {
-        let mut sums = BTreeMap::<Effect, EffectSummary>::new();
+        let mut summaries = BTreeMap::<Effect, EffectSummary>::new();
         if let Cause::Broker(id, ..) = cause {
             // A broker's fencing or shutdown has no event of its own: it is told in the event for
-            // `Effect::Left`, which lists the in-sync sets that the broker has left. So that event
+            // `LeftIsr`, which lists the in-sync sets that the broker has left. So that event
             // must exist even if the broker has no partitions.
-            sums.entry(Effect::Left(*id)).or_default();
+            summaries.entry(Effect::LeftIsr(*id)).or_default();
         }
 
         for (record, _) in records {
@@ -63,14 +63,14 @@ impl Machine {
             let Some((topic, before)) = self.partition(id) else { continue };
             let isr_min = self.rules(&topic.name, before).isr_min;
             find_effects(before, change, isr_min, &mut |effect, from, to| {
-                let sum = sums.entry(effect).or_default();
-                sum.event.add_partition(&topic.name, id.partition);
+                let summary = summaries.entry(effect).or_default();
+                summary.event.add_partition(&topic.name, id.partition);
                 // `NONE` stands for "no leader", and is not a broker to list.
-                sum.from.extend(from.iter().filter(|id| **id != NONE));
-                sum.to.extend(to.iter().filter(|id| **id != NONE));
+                summary.from.extend(from.iter().filter(|id| **id != NONE));
+                summary.to.extend(to.iter().filter(|id| **id != NONE));
             });
         }
-        sums.into_iter().map(|(effect, sum)| sum.into_event(effect, cause)).collect()
+        summaries.into_iter().map(|(effect, summary)| summary.into_event(effect, cause)).collect()
     }
 }
 
@@ -93,18 +93,17 @@ fn find_effects(
     {
         if adding.is_empty() && removing.is_empty() {
             let removed = before.replicas.iter().filter(|id| !replicas.contains(id));
-            note(Effect::Moved, &Vec::from_iter(removed.copied()), replicas);
+            note(Effect::ReplicasChanged, &Vec::from_iter(removed.copied()), replicas);
         } else {
-            note(Effect::Moving, removing, adding);
+            note(Effect::ReassignmentRunning, removing, adding);
         }
     }
 
     // Leadership. Only an unclean election puts a leader into the state `Recovering`.
     let leader = if change.leader == NO_LEADER_CHANGE { before.leader } else { change.leader };
+    let is_unclean = change.leader_recovery_state == LeaderRecoveryState::Recovering.code();
     let effect = match (before.leader, leader) {
-        _ if change.leader_recovery_state == LeaderRecoveryState::Recovering.code() => {
-            Some(Effect::UncleanLeader)
-        }
+        _ if is_unclean => Some(Effect::UncleanLeader),
         (old, new) if old == new => None,
         (_, NONE) => Some(Effect::NoLeader),
         (NONE, _) => Some(Effect::LeaderAgain),
@@ -114,12 +113,13 @@ fn find_effects(
         note(effect, &[before.leader], &[leader]);
     }
 
+    // Membership of the in-sync set.
     let Some(isr) = &change.isr else { return };
     for id in replicas {
         match (before.isr.contains(id), isr.contains(id)) {
-            (true, false) => note(Effect::Left(*id), &[], &[]),
+            (true, false) => note(Effect::LeftIsr(*id), &[], &[]),
             // A new leader that joins the set needs no such event: its election has one.
-            (false, true) if *id != leader => note(Effect::Joined(*id), &[], &[]),
+            (false, true) if *id != leader => note(Effect::JoinedIsr(*id), &[], &[]),
             _ => {}
         }
     }
@@ -129,9 +129,9 @@ fn find_effects(
     let was_below_min = before.isr.len() < isr_min;
     let is_below_min = isr.len() < isr_min.min(replicas.len());
     if !was_below_min && is_below_min && leader != NONE {
-        note(Effect::TooFew, &[], &[]);
+        note(Effect::BelowMinIsr, &[], &[]);
     } else if was_below_min && !is_below_min && before.leader != NONE {
-        note(Effect::Enough, &[], &[]);
+        note(Effect::MinIsrReached, &[], &[]);
     }
 }
 
@@ -154,16 +154,18 @@ impl EffectSummary {
         let why = cause.words();
         let brokers = self.from.union(&self.to).copied().collect();
         let mut event = Event { brokers, ..self.event };
-        if let Effect::Left(id) | Effect::Joined(id) = effect {
+        if let Effect::LeftIsr(id) | Effect::JoinedIsr(id) = effect {
             event.brokers.insert(id);
         }
 
         let as_action = match effect {
-            Effect::Moving => Some((
+            Effect::ReassignmentRunning => Some((
                 Kind::Reassignment,
                 format!("began to add replicas on {to}, and to remove them from {from}"),
             )),
-            Effect::Moved => Some((Kind::Reassignment, format!("set the replicas to {to}"))),
+            Effect::ReplicasChanged => {
+                Some((Kind::Reassignment, format!("set the replicas to {to}")))
+            }
             Effect::NewLeader => {
                 Some((Kind::Leader, format!("moved the leadership from {from} to {to}")))
             }
@@ -177,11 +179,14 @@ impl EffectSummary {
         }
 
         let (kind, text) = match effect {
-            Effect::Left(id) => describe_leaving(id, cause, !event.topics.is_empty()),
-            Effect::Joined(id) => {
+            Effect::LeftIsr(id) => {
+                let has_partitions = !event.topics.is_empty();
+                describe_leaving(id, cause, has_partitions)
+            }
+            Effect::JoinedIsr(id) => {
                 (Kind::InSync, format!("broker {id} caught up, and joined the in-sync replicas"))
             }
-            Effect::Moving | Effect::Moved => {
+            Effect::ReassignmentRunning | Effect::ReplicasChanged => {
                 (Kind::Reassignment, "the reassignment ended".to_owned())
             }
             Effect::NewLeader => {
@@ -195,11 +200,13 @@ impl EffectSummary {
             Effect::LeaderAgain => {
                 (Kind::Leader, format!("there is a leader again, on {to}, because {why}"))
             }
-            Effect::TooFew => (
+            Effect::BelowMinIsr => (
                 Kind::OutOfSync,
                 "writes with acks=all are refused, because too few replicas are in sync".to_owned(),
             ),
-            Effect::Enough => (Kind::InSync, "writes with acks=all are accepted again".to_owned()),
+            Effect::MinIsrReached => {
+                (Kind::InSync, "writes with acks=all are accepted again".to_owned())
+            }
         };
         Event { kind, text, ..event }
     }

@@ -30,15 +30,17 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
         );
     }
 
-    let values = [image.configs.value(kind, owner, name).map(str::to_owned), record.value.clone()];
+    // Two settings would only be noise. Each reassignment sets the throttled replicas of its
+    // topics, and has an event of its own. The journal is the working state of the healer, the
+    // service that repairs the placement of replicas.
+    if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") {
+        return None;
+    }
+
+    let old_value = image.configs.value(kind, owner, name).map(str::to_owned);
+    let values = [old_value, record.value.clone()];
     // The name of a broker resource is a node id, or empty for all brokers.
     Some(match (kind, owner.parse()) {
-        // Two settings would only be noise. Each reassignment sets the throttled replicas of its
-        // topics, and has an event of its own. The journal is the working state of the healer, the
-        // service that repairs the placement of replicas.
-        _ if name == HEALER_JOURNAL || name.ends_with(".replication.throttled.replicas") => {
-            return None;
-        }
         (ResourceType::TOPIC, _) => {
             describe_change(name, "", values, NOT_SECRET)?.with_topic(owner)
         }
@@ -65,6 +67,8 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
 /// the new value. Most entries have no event: they repeat a setting, or note the progress of some
 /// work.
 fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
+    let [_, new_value] = &values;
+
     // The entry of an Iceberg table is removed.
     if let Some(table) = name.strip_prefix(TABLE)
         && let [Some(_), None] = &values
@@ -94,7 +98,7 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
         }
         // A planned move of the clients to or from the cluster `peer` has reached another stage.
         ("switch", peer) => {
-            let switch: Switch = decode(values[1].as_ref()?).ok()?;
+            let switch: Switch = decode(new_value.as_ref()?).ok()?;
             Some(Kind::Cluster.event(format!(
                 "decided that this cluster {} the cluster {peer}",
                 switch.stage.words()
@@ -103,7 +107,7 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
         // A fenced topic takes no writes, because its clients belong in the other cluster.
         ("fence", id) => {
             let text =
-                if values[1].is_some() { "fenced the topic" } else { "ended the topic's fence" };
+                if new_value.is_some() { "fenced the topic" } else { "ended the topic's fence" };
             Some(Kind::Data.event(text).with_topic(image.topics.name(id.parse().ok()?)?))
         }
         // A mirrored topic has entered another phase.

@@ -127,28 +127,29 @@ impl Machine {
             return Vec::new();
         }
 
-        let mut acts = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
+        let mut act_records = self.remove_old_acts(stamp.time.saturating_sub(window_ms));
         for (number, change) in changes.into_iter().enumerate() {
             // A deleted topic is stored under its id. Other acts get a key from the offset of this
             // decision and their position in it. A topic's `account` notes its ACLs and the disks
             // with its groups' offsets, so that a restore can warn of what has changed since.
-            let numbered = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
+            let numbered_key = |kind| format!("{UNDO}{kind}:{}:{number}", self.next_offset);
             let (key, account) = match &change {
                 Change::Topic(topic) => {
                     (undo::topic_key(topic.id), Some(returning::account(self.image(), &topic.name)))
                 }
-                Change::Limits(_) => (numbered("limits"), None),
-                _ => (numbered("acls"), None),
+                Change::Limits(_) => (numbered_key("limits"), None),
+                _ => (numbered_key("acls"), None),
             };
-            acts.extend(stamp.record(key, change, account));
+            act_records.extend(stamp.record(key, change, account));
         }
-        acts
+        act_records
     }
 
     /// The records that remove the oldest acts: those from before `window_start` while there are
     /// more than [`OLD_ACTS_MAX`], and any acts while there are more than [`ACTS_MAX`].
     fn remove_old_acts(&self, window_start: Millis) -> Vec<VersionedRecord> {
-        // Acts are among the entries that `copies` holds, so its size is a cheap upper bound.
+        // `copies` has all of Vltava's own entries in the metadata, acts included, so its size is a
+        // cheap upper bound.
         if self.image().configs.copies().len() <= OLD_ACTS_MAX {
             return Vec::new();
         }
@@ -171,18 +172,18 @@ impl Machine {
             undo::acts(self.image(), "").map(|(key, act)| (effective_time(act), key)).collect();
         acts.sort_unstable();
 
-        let expired = acts.partition_point(|(time, _)| *time < window_start);
-        let removable = expired.min(acts.len().saturating_sub(OLD_ACTS_MAX));
-        let excess = acts.len().saturating_sub(ACTS_MAX);
-        if excess > removable {
+        let expired_count = acts.partition_point(|(time, _)| *time < window_start);
+        let expired_to_remove = expired_count.min(acts.len().saturating_sub(OLD_ACTS_MAX));
+        let count_over_limit = acts.len().saturating_sub(ACTS_MAX);
+        if count_over_limit > expired_to_remove {
             tracing::warn!(
-                acts = excess - removable,
+                acts = count_over_limit - expired_to_remove,
                 "the metadata stores too many destructive changes: the oldest are dropped, \
                  and can no longer be undone"
             );
         }
         acts.iter()
-            .take(removable.max(excess))
+            .take(expired_to_remove.max(count_over_limit))
             .map(|(_, key)| entry_record((*key).clone(), None))
             .collect()
     }
@@ -225,15 +226,15 @@ fn destructive_changes(image: &Image, records: &[VersionedRecord]) -> Vec<Change
     let mut limits = BTreeMap::<_, BTreeMap<_, _>>::new();
     let mut acls = Vec::new();
     let mut acl_bytes = 0;
-    let mut created = BTreeSet::new();
+    let mut created_topics = BTreeSet::new();
     for (record, _) in records {
         match record {
             // A new topic may take the name of a topic that the same records delete. Its settings
             // tighten nothing.
             MetadataRecord::Topic(topic) => {
-                created.insert(&topic.name);
+                created_topics.insert(&topic.name);
             }
-            MetadataRecord::Config(config) if created.contains(&config.resource_name) => {}
+            MetadataRecord::Config(config) if created_topics.contains(&config.resource_name) => {}
             MetadataRecord::RemoveTopic(removal) => {
                 let topic = image.topics.by_id(removal.topic_id);
                 changes.extend(topic.map(|topic| Change::Topic(undo::describe(image, topic))));

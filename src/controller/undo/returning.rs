@@ -67,16 +67,15 @@ impl Machine {
             _ => return Err(refuse(format!("{UNDO_SOURCE} cannot be read."))),
         };
 
-        // The records come from a deleted topic. With `since`, they were instead deleted from the
-        // start of a topic that still exists. `former` describes that topic, and `deletion` is the
-        // stored record of its deletion, if it was deleted.
+        // The records come from a deleted topic, or from the deleted start of a topic that still
+        // exists. `former` describes that topic, and only a deleted topic has a stored `deletion`.
         let image = self.image();
-        let (former, deletion) = match source.since {
-            None => undo::deleted(image, source.topic_id).unzip(),
-            Some(_) => (
-                image.topics.by_id(source.topic_id).map(|topic| undo::describe(image, topic)),
-                None,
-            ),
+        let is_from_existing_topic = source.since.is_some();
+        let (former, deletion) = if is_from_existing_topic {
+            let topic = image.topics.by_id(source.topic_id);
+            (topic.map(|topic| undo::describe(image, topic)), None)
+        } else {
+            undo::deleted(image, source.topic_id).unzip()
         };
         let former = former
             .filter(|former| former.name == source.topic)
@@ -85,13 +84,14 @@ impl Machine {
         // Refuse to restore the same records twice by accident. The sender says how often it has
         // seen them restored, and the controller may know of more. If the sender's broker lags, the
         // sender may even take the restored topic for a namesake, and ask to replace it.
-        let is_same = |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
-        let present = image.topics.id(name).and_then(|id| undo::source(image, id));
-        let is_own_namesake =
-            source.namesake_as.is_some() && present.is_some_and(|present| is_same(&present));
-        let was_restored_meanwhile = source
-            .times_restored
-            .is_some_and(|seen| seen < undo::sources(image).filter(is_same).count());
+        let has_same_records =
+            |other: &Source| (other.topic_id, other.since) == (former.id, source.since);
+        let namesake_source = image.topics.id(name).and_then(|id| undo::source(image, id));
+        let is_own_namesake = source.namesake_as.is_some()
+            && namesake_source.is_some_and(|namesake_source| has_same_records(&namesake_source));
+        let was_restored_meanwhile = source.times_restored.is_some_and(|times_seen| {
+            times_seen < undo::sources(image).filter(has_same_records).count()
+        });
         if is_own_namesake || was_restored_meanwhile {
             let text = "Another command has restored these records meanwhile.";
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, text));
@@ -123,7 +123,7 @@ impl Machine {
         settings.retain(|key, _| key != tables::MODE || name == former.name);
         // Records from the start of a topic are old, so retention or compaction would delete them
         // again. `UNLIMITED` has the settings that prevent both.
-        if source.since.is_some() {
+        if is_from_existing_topic {
             settings.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
         Ok(Some(source))
@@ -204,9 +204,12 @@ impl Machine {
         }
 
         // The groups' offsets for the topic are kept on the disks that coordinated them at the
-        // deletion. `numbers` are the partitions of the offsets topic that such a disk held.
-        for (broker, dir, numbers) in account.iter().flat_map(|account| &account.coordinators) {
-            let moved = numbers
+        // deletion. `offsets_partitions` are the partitions of the offsets topic that such a disk
+        // held.
+        for (broker, dir, offsets_partitions) in
+            account.iter().flat_map(|account| &account.coordinators)
+        {
+            let moved = offsets_partitions
                 .iter()
                 .filter(|&&number| !is_still_on_disk(image, number, *broker, dir))
                 .count();

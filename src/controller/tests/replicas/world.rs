@@ -323,9 +323,9 @@ impl World {
         let candidate = |id, end| Candidate {
             id,
             holding: Some(Holding::Log(end)),
-            has_waited: false,
+            has_run_long_enough: false,
             is_complete: false,
-            may_lead: true,
+            is_serving: true,
         };
         for (better, (held, end)) in &left {
             let worse = left.iter().filter(|(_, (fewer, _))| fewer < held);
