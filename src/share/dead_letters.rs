@@ -61,8 +61,8 @@ const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 /// The most bytes of original records that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
-static UNREAD: LogRateLimit = LogRateLimit::new();
-static WITHHELD: LogRateLimit = LogRateLimit::new();
+static UNREAD_WARNING_LIMIT: LogRateLimit = LogRateLimit::new();
+static WITHHELD_WARNING_LIMIT: LogRateLimit = LogRateLimit::new();
 
 /// The keys and values of some records.
 #[derive(Default)]
@@ -127,20 +127,19 @@ async fn write(
     let mut result = Ok(());
     // All reads of the originals share one retry budget, so that an unavailable object store does
     // not block the group for long.
-    let mut pauses = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
+    let mut read_backoffs = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
 
-    // `next` is the offset of the first record, at or after `from`, that needs a dead letter.
-    while let Some(DeadLetterRange { first: next, .. }) = letters.next(from) {
-        let originals = read_originals(&context, &letters, next, &mut pauses).await;
+    while let Some(DeadLetterRange { first: first_offset, .. }) = letters.first_range_from(from) {
+        let originals = read_originals(&context, &letters, first_offset, &mut read_backoffs).await;
         for attempt in 1.. {
-            match send(&context, &peers, &letters, next, &originals).await {
+            match send(&context, &peers, &letters, first_offset, &originals).await {
                 Ok(after_batch) => {
                     from = after_batch;
                     break;
                 }
                 Err(code @ ErrorCode::MessageTooLarge) => {
                     // Skips the oversized record. The following ones may fit.
-                    from = next + 1;
+                    from = first_offset + 1;
                     result = Err(code);
                     break;
                 }
@@ -163,24 +162,24 @@ async fn send(
     let queue = find_or_create_queue(context, letters).await?;
 
     // Encrypted keys and values must not end up in an unencrypted queue.
-    let mut copied = &originals.records;
+    let mut records_to_copy = &originals.records;
     let no_records = BTreeMap::new();
     if originals.are_encrypted && !queue.is_encrypted {
-        // The warning has a rate limit.
-        if WITHHELD.passes() {
+        if WITHHELD_WARNING_LIMIT.passes() {
             tracing::warn!(
                 group = %letters.group, partition = %letters.name, queue = queue.topic,
                 "dead letters are written without keys and values: the topic is encrypted, and the queue is not. Set \
                  encryption.key on the queue"
             );
         }
-        copied = &no_records;
+        records_to_copy = &no_records;
     }
 
     // The dead letters' timestamp decides when they expire. So it is this broker's time, unless its
     // clock is far behind those of the other brokers.
     let now = context.partitions.deletions().stamp(&context.clock);
-    let (records, next) = letters.batch(from..=originals.last, copied, now, queue.bytes_max);
+    let (records, next_offset) =
+        letters.batch(from..=originals.last, records_to_copy, now, queue.bytes_max);
     // The number of records in the batch is needed only for the metrics.
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
@@ -190,7 +189,7 @@ async fn send(
         produce::send(&Peer(peers, queue.leader), target, records, PRODUCE_TIMEOUT_MS).await;
     context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
     written?;
-    Ok(next)
+    Ok(next_offset)
 }
 
 /// Finds the partition of the group's dead-letter queue for these records. If the topic is missing
@@ -260,7 +259,8 @@ fn find_queue(
     let partition = letters.id.partition % count;
     let leader = queue_topic.partition(partition).and_then(|registration| registration.leader());
 
-    // A topic stays encrypted with its last master key if the setting is merely removed.
+    // A topic whose `encryption.key` is removed stays encrypted with its former master key, unless
+    // encryption was turned off explicitly.
     let former_key = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
         is_encrypted: settings.encryption_key.is_some()
@@ -276,23 +276,23 @@ fn find_queue(
 /// dead letters. One call covers about a mebibyte, up to [`Originals::last`].
 ///
 /// Records that cannot be read are left out, so their dead letters have only headers. If the
-/// failure may be temporary, the read is retried after each backoff in `pauses`.
+/// failure may be temporary, the read is retried after each backoff in `backoffs`.
 async fn read_originals(
     context: &Context,
     letters: &DeadLetters,
     from: Offset,
-    pauses: &mut impl Iterator<Item = Duration>,
+    backoffs: &mut impl Iterator<Item = Duration>,
 ) -> Originals {
     // A result without any originals, which covers the offsets up to `last`. The dead letters for
     // these offsets then have only headers.
-    let none_up_to =
+    let headers_only_up_to =
         |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
-    let copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
-        .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
+    let wants_copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
+        .is_some_and(|wants_copies| wants_copies.eq_ignore_ascii_case("true"));
     let replica = match context.partitions.get(&letters.id) {
-        Some(replica) if copies => replica,
+        Some(replica) if wants_copies => replica,
         // No copies are wanted, or the partition is no longer here. That goes for all the records.
-        _ => return none_up_to(letters.given_up.last().map(|range| range.last)),
+        _ => return headers_only_up_to(letters.given_up.last().map(|range| range.last)),
     };
 
     let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
@@ -318,11 +318,11 @@ async fn read_originals(
         if !may_be_temporary {
             break;
         }
-        let Some(pause) = pauses.next() else { break };
-        tokio::time::sleep(pause).await;
+        let Some(backoff) = backoffs.next() else { break };
+        tokio::time::sleep(backoff).await;
     }
 
-    if UNREAD.passes() {
+    if UNREAD_WARNING_LIMIT.passes() {
         tracing::warn!(
             group = %letters.group, partition = %letters.name, offset = from,
             "dead letters are written without keys and values: the original records cannot be read"
@@ -330,9 +330,9 @@ async fn read_originals(
     }
     // Give up on this range of records only. In a topic with masks, its dead letters get a header
     // which says that the value is masked, so that they are not taken for tombstones.
-    match letters.next(from) {
+    match letters.first_range_from(from) {
         Some(range) if is_masked => unmaskable(range),
-        range => none_up_to(range.map(|range| range.last)),
+        range => headers_only_up_to(range.map(|range| range.last)),
     }
 }
 
@@ -364,10 +364,11 @@ async fn try_read_originals(
     let end = view.high_watermark();
 
     // Read from the object store if the records have left the disk (tiered), or were never on it
-    // (diskless). The `false` means that the read is not `read_committed`.
+    // (diskless).
     let remote_batches = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
-            Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
+            let read_committed = false;
+            Some(remote.read((from, end), READ_BYTES, read_committed).await.ok()?.bytes)
         }
         _ if replica.is_diskless() => {
             let diskless = context.partitions.diskless()?;
@@ -377,17 +378,18 @@ async fn try_read_originals(
     };
 
     // Otherwise read the local log, which may block.
-    let log = replica.settings().log.clone();
+    let log_config = replica.settings().log.clone();
     let reading = vltava_runtime::blocking::spawn_blocking(move || {
-        let mut are_encrypted = log.encryption_key.is_some();
+        let mut are_encrypted = log_config.encryption_key.is_some();
         let batches = match remote_batches {
             Some(batches) => batches,
             None => {
-                // With `true`, the first batch is read even if it is larger than `READ_BYTES`.
-                let read = view.read(from, READ_BYTES, true, end).ok()?;
+                // The first batch is read even if it is larger than `READ_BYTES`.
+                let min_one_message = true;
+                let read = view.read(from, READ_BYTES, min_one_message, end).ok()?;
                 // A log stays encrypted with its last master key if the setting is merely removed.
-                are_encrypted |=
-                    !log.encryption_off && read.slices.iter().any(RecordsSlice::is_encrypted);
+                are_encrypted |= !log_config.encryption_off
+                    && read.slices.iter().any(RecordsSlice::is_encrypted);
                 read.to_vec().ok()?.into()
             }
         };
@@ -399,7 +401,7 @@ async fn try_read_originals(
         // The records' key has a masked tag, and keys cannot be masked. So nothing is copied, and
         // the dead letters only get a header that says so.
         Err(ErrorCode::TopicAuthorizationFailed) => {
-            return letters.next(from).map(unmaskable);
+            return letters.first_range_from(from).map(unmaskable);
         }
         masked => masked.ok()?,
     };
@@ -422,25 +424,27 @@ fn collect(
 ) -> (BTreeMap<Offset, Original>, Offset) {
     let mut originals = BTreeMap::new();
     let mut size = 0;
-    let mut seen = from;
+    let mut last_examined = from;
     for batch in split(batches).flatten() {
         // Decompress one record at a time. The argument limits the records' total size.
         let Ok(mut records) = batch.stream(i32::MAX as usize) else { break };
         while let Ok(Some(record)) = records.next_record() {
             if size > READ_BYTES {
-                return (originals, seen);
+                return (originals, last_examined);
             }
             // The first range of dead letters at or after this record. If there is none, all wanted
             // records have been seen.
-            let Some(next) = wanted.next(record.offset) else { return (originals, record.offset) };
-            if next.first == record.offset && record.offset >= from {
+            let Some(next_range) = wanted.first_range_from(record.offset) else {
+                return (originals, record.offset);
+            };
+            if next_range.first == record.offset && record.offset >= from {
                 size += record.size_in_bytes;
                 originals.insert(record.offset, copy_record(&record));
             }
-            seen = seen.max(record.offset);
+            last_examined = last_examined.max(record.offset);
         }
     }
-    (originals, seen)
+    (originals, last_examined)
 }
 
 /// Copies a record's key and value, and the headers that are needed to read them.

@@ -29,40 +29,40 @@ const NO_START: Offset = NONE as Offset;
 pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
     // Cut off what lies before `start`, and drop the ranges of which nothing is left.
     let from = if start == NO_START { Offset::MIN } else { start };
-    let mut waiting: Vec<Batch> = known
+    let mut upcoming: Vec<Batch> = known
         .iter()
         .chain(new)
         .map(|batch| Batch { first: batch.first.max(from), ..*batch })
         .filter(|batch| batch.first <= batch.last)
         .collect();
     // The range that starts first is at the end, where it can be popped.
-    waiting.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
+    upcoming.sort_unstable_by_key(|batch| std::cmp::Reverse(batch.first));
 
-    // A sweep line over the offsets. The heap `begun` has the ranges that start at or before the
+    // A sweep line over the offsets. The heap `covering` has the ranges that start at or before the
     // current offset, as delivery count, state and last offset, so that the winning range is on top.
-    let mut begun: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
+    let mut covering: BinaryHeap<(i16, i8, Offset)> = BinaryHeap::new();
     let mut out: Vec<Batch> = Vec::new();
     let mut offset = Offset::MIN;
     loop {
-        while let Some(batch) = waiting.pop_if(|batch| batch.first <= offset) {
-            begun.push((batch.count, batch.state, batch.last));
+        while let Some(batch) = upcoming.pop_if(|batch| batch.first <= offset) {
+            covering.push((batch.count, batch.state, batch.last));
         }
         // A range that has ended is dropped only when it comes to the top.
-        while begun.peek().is_some_and(|(_, _, last)| *last < offset) {
-            begun.pop();
+        while covering.peek().is_some_and(|(_, _, last)| *last < offset) {
+            covering.pop();
         }
 
         // The winning range decides until it ends, or until another range starts.
-        let next = waiting.last().map(|batch| batch.first);
-        match (begun.peek(), next) {
-            (Some(&(count, state, last)), next) => {
-                let last = next.map_or(last, |next| last.min(next - 1));
+        let next_start = upcoming.last().map(|batch| batch.first);
+        match (covering.peek(), next_start) {
+            (Some(&(count, state, last)), next_start) => {
+                let last = next_start.map_or(last, |next_start| last.min(next_start - 1));
                 push(&mut out, Batch { first: offset, last, state, count });
                 let Some(after) = last.checked_add(1) else { return out };
                 offset = after;
             }
             // No range covers this offset, so jump to the next one.
-            (None, Some(next)) => offset = next,
+            (None, Some(next_start)) => offset = next_start,
             (None, None) => return out,
         }
     }

@@ -153,15 +153,15 @@ impl Network {
     /// retriable error for up to [`RETRY_PERIOD`]. The response has all partitions, in the
     /// request's order.
     ///
-    /// `R` is any of the requests about the state of share partitions. The bound `Lanes` selects
-    /// the queues in which that kind of request waits for other brokers.
+    /// `R` is any of the requests about the state of share partitions. The bound `Lanes` only gives
+    /// access to the queues in which requests of that kind wait to be sent to other brokers.
     pub(super) async fn ask<R: ByPartition>(&self, request: R) -> R::Response
     where
         Self: Lanes<R>,
     {
         let (group_id, topics) = request.into_parts();
         let group_id: Arc<str> = group_id.into();
-        let order: Vec<(TopicId, Vec<PartitionId>)> = topics
+        let request_order: Vec<(TopicId, Vec<PartitionId>)> = topics
             .iter()
             .map(|(id, partitions)| (*id, partitions.iter().map(R::partition).collect()))
             .collect();
@@ -191,8 +191,8 @@ impl Network {
         }
 
         // A partition has no result if its coordinator was never known.
-        let mut topics = Vec::with_capacity(order.len());
-        for (id, partitions) in order {
+        let mut topics = Vec::with_capacity(request_order.len());
+        for (id, partitions) in request_order {
             let topic_results =
                 partitions.into_iter().map(|partition| match results.get(&(id, partition)) {
                     Some(result) => result.clone(),
@@ -249,8 +249,8 @@ impl Network {
             part.partitions.insert(*key, data.clone());
         }
 
-        let asked = by_node.into_iter().map(|(node, part)| self.ask_node(node, part));
-        together(asked).await.into_iter().flatten().collect()
+        let requests = by_node.into_iter().map(|(node, part)| self.ask_node(node, part));
+        together(requests).await.into_iter().flatten().collect()
     }
 
     /// Asks one coordinator: directly if it is on this node, and otherwise in a merged request.

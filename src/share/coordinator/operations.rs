@@ -23,7 +23,7 @@ use vltava_protocol::wire::messages::{
 const NEGATIVE_PARTITION: Refusal = Refusal::invalid("the partition number is negative");
 const NEGATIVE_LEADER_EPOCH: Refusal = Refusal::invalid("a leader epoch is negative");
 const NEGATIVE_STATE_EPOCH: Refusal = Refusal::invalid("a state epoch is negative");
-const UNKNOWN: Refusal =
+const NOT_INITIALIZED: Refusal =
     Refusal::invalid("the share partition has no state: it must be initialized first");
 
 /// The state change that a write request carries.
@@ -80,8 +80,7 @@ impl ShareMachine {
         let leader_epoch = request.leader_epoch;
         require(key.partition >= 0, NEGATIVE_PARTITION)?;
         require(leader_epoch >= 0, NEGATIVE_LEADER_EPOCH)?;
-        // `UNKNOWN` is the refusal for a share partition whose state was never initialized.
-        let current = self.states.get(key).ok_or(UNKNOWN)?;
+        let current = self.states.get(key).ok_or(NOT_INITIALIZED)?;
         require(current.leader_epoch_max <= leader_epoch, ErrorCode::FencedLeaderEpoch)?;
         self.require_topic(key)?;
 
@@ -122,7 +121,7 @@ impl ShareMachine {
         require(key.partition >= 0, NEGATIVE_PARTITION)?;
         require(change.leader_epoch >= 0, NEGATIVE_LEADER_EPOCH)?;
         require(change.state_epoch >= 0, NEGATIVE_STATE_EPOCH)?;
-        let current = self.states.get(key).ok_or(UNKNOWN)?;
+        let current = self.states.get(key).ok_or(NOT_INITIALIZED)?;
         require(current.leader_epoch_max <= change.leader_epoch, ErrorCode::FencedLeaderEpoch)?;
         require(current.state_epoch_max <= change.state_epoch, ErrorCode::FencedStateEpoch)?;
         self.require_topic(key)?;

@@ -44,7 +44,7 @@ impl ShareCoordinator {
         }
 
         let group_id = Arc::from(group_id);
-        let began = self.clock.monotonic();
+        let started_at = self.clock.monotonic();
         let deadline = Instant::now() + (self.settings)().write_timeout;
 
         // Send the requests of all partitions to their shards before awaiting the first reply.
@@ -68,8 +68,8 @@ impl ShareCoordinator {
         }
 
         if R::KEY == ApiKey::WriteShareGroupState {
-            let ended = self.clock.monotonic();
-            self.metrics.wrote(ended, ended - began);
+            let ended_at = self.clock.monotonic();
+            self.metrics.wrote(ended_at, ended_at - started_at);
         }
         R::response(results)
     }

@@ -59,7 +59,7 @@ impl ShareMachine {
             }
         }
 
-        // After a full batch, go on at once with the next.
+        // If the records have filled a batch, cold snapshots may remain, so go on at once.
         let next = if self.is_full(&out) { now } else { now + self.settings.cold_interval_ms };
         out.timers.push((Timer::Cold, Some(next)));
         out

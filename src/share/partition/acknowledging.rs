@@ -82,7 +82,9 @@ impl Machine {
             .checked_sub(batch.first)
             .and_then(|difference| usize::try_from(difference).ok())
             .ok_or(ErrorCode::InvalidRequest)?;
-        if types.is_empty() || (types.len() > 1 && types.len() - 1 != last_index) {
+        let has_one_type_for_all = types.len() == 1;
+        let has_type_for_each = types.len().checked_sub(1) == Some(last_index);
+        if !has_one_type_for_all && !has_type_for_each {
             return Err(ErrorCode::InvalidRequest);
         }
 
@@ -100,11 +102,11 @@ impl Machine {
         }
 
         // Skips records before the share partition's start offset: they are done already.
-        let held = records.intersect(Span::new(self.start, records.last));
+        let unfinished = records.intersect(Span::new(self.start, records.last));
         // Apply the acknowledgements piece by piece: each piece lies in one run, and has one type.
-        for (part, run) in self.cloned_runs(held) {
-            for (part, ack_type) in split_by_type(part, &types, records.first) {
-                changes.extend(self.apply(member, part, &run, ack_type, now, settings)?);
+        for (in_run, run) in self.cloned_runs(unfinished) {
+            for (piece, ack_type) in split_by_type(in_run, &types, records.first) {
+                changes.extend(self.apply(member, piece, &run, ack_type, now, settings)?);
             }
         }
         Ok(())

@@ -18,7 +18,7 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::messages::share_fetch::AcquiredRecords;
 
 /// The empty span, which stands for no batch.
-const NOTHING: Span = Span::new(0, -1);
+const NO_BATCH: Span = Span::new(0, -1);
 
 /// The state of one acquisition in progress.
 pub(super) struct Acquisition<'a> {
@@ -46,60 +46,67 @@ struct Portion {
 }
 
 impl Machine {
-    /// Acquires records for a member out of the `fetched` batches, which were read at `order.from`:
-    /// first records that have become available again, then new ones. `order` has the member's limits,
-    /// and `rule` leaves out records such as those of aborted transactions.
+    /// Acquires records for a member out of the `fetched` batches, which were read at
+    /// `limits.from`: first records that have become available again, then new ones. `limits` has
+    /// the member's limits, and `rule` leaves out records such as those of aborted transactions.
     ///
     /// Returns the acquired ranges with their delivery counts.
     pub(super) fn acquire(
         &mut self,
         member: &str,
         fetched: &[FetchedBatch],
-        order: &AcquireLimits,
+        limits: &AcquireLimits,
         rule: &dyn Rule,
         now: Millis,
         settings: &DeliverySettings,
     ) -> Vec<AcquiredRecords> {
-        let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
+        let (Some(first_batch), Some(last_batch)) = (fetched.first(), fetched.last()) else {
+            return Vec::new();
+        };
         // The limit of records in flight may reduce how many records the member can get (`wanted`),
         // and up to which offset (`last`).
-        let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
-        let first = head.base.max(self.start);
-        // The read began at `order.from`. Any records from there to the first fetched batch were
+        let Some((wanted, last)) = self.limit_to_in_flight_room(limits, last_batch.last, settings)
+        else {
+            return Vec::new();
+        };
+        let first = first_batch.base.max(self.start);
+        // The read began at `limits.from`. Any records from there to the first fetched batch were
         // removed by compaction, and can never be delivered.
-        self.skip_missing(order.from, head.base);
+        self.skip_missing(limits.from, first_batch.base);
 
         // First the records that are in flight already.
-        let order = &AcquireLimits { records_max: usize::try_from(wanted).unwrap_or(0), ..*order };
-        let mut acquisition = Acquisition::new(member, order, rule, now, settings);
+        let limits =
+            &AcquireLimits { records_max: usize::try_from(wanted).unwrap_or(0), ..*limits };
+        let mut acquisition = Acquisition::new(member, limits, rule, now, settings);
         let in_flight = Span::new(first, last.min(self.next - 1));
         self.take_available(in_flight, &mut acquisition);
 
-        // Whether the acquisition is over is decided on each move to another batch, so move to the
-        // placeholder `NOTHING`. It is over if the member has enough, or has got records that were
-        // delivered often, which are not mixed with others. Otherwise go on with new records.
+        // Leave the last batch. That ends the acquisition if the member has enough, or has got
+        // records that were delivered often, which are not mixed with others.
         let was_delivered_often = false;
-        acquisition.enter_batch(NOTHING, was_delivered_often);
+        acquisition.enter_batch(NO_BATCH, was_delivered_often);
+
+        // Then records that were never delivered.
         if !acquisition.is_over && self.next <= last {
-            let left = wanted - acquisition.taken;
-            let new = self.add_new(fetched, Span::new(first, last), left, order);
-            self.take_available(new, &mut acquisition);
+            let still_wanted = wanted - acquisition.taken;
+            let new_records = self.add_new(fetched, Span::new(first, last), still_wanted, limits);
+            self.take_available(new_records, &mut acquisition);
         }
 
-        // Move the start offset past records that were archived.
-        self.advance();
+        // Records may have been archived above, so the start offset may move.
+        self.advance_start();
         acquisition.answer()
     }
 
     /// How many records may be acquired within the in-flight limit, and up to which offset. `last`
     /// is the last fetched offset. `None` if no record may be acquired.
-    fn room(
+    fn limit_to_in_flight_room(
         &self,
-        order: &AcquireLimits,
+        limits: &AcquireLimits,
         last: Offset,
         settings: &DeliverySettings,
     ) -> Option<(i64, Offset)> {
-        let wanted = i64::try_from(order.records_max).unwrap_or(i64::MAX);
+        let wanted = i64::try_from(limits.records_max).unwrap_or(i64::MAX);
         if wanted == 0 || last < self.start {
             return None;
         }
@@ -108,7 +115,7 @@ impl Machine {
             return Some((wanted.min(free), last));
         }
         // No new records may be acquired, only those that have become available again.
-        let in_flight = self.next - order.from.max(self.start);
+        let in_flight = self.next - limits.from.max(self.start);
         (in_flight > 0).then(|| (wanted.min(in_flight), last.min(self.next - 1)))
     }
 
@@ -125,14 +132,14 @@ impl Machine {
     }
 
     /// Adds records of `within` that were never delivered to the in-flight state, enough to acquire
-    /// `left` of them. Unless the limit is strict, the last batch is added whole. Returns the added
-    /// range.
+    /// `still_wanted` of them. Unless the limit is strict, the last batch is added whole. Returns
+    /// the added range.
     fn add_new(
         &mut self,
         fetched: &[FetchedBatch],
         within: Span,
-        left: i64,
-        order: &AcquireLimits,
+        still_wanted: i64,
+        limits: &AcquireLimits,
     ) -> Span {
         if self.runs.is_empty() && within.first > self.next {
             // Nothing is in flight, so the start can simply move past the gap in the log.
@@ -143,30 +150,35 @@ impl Machine {
             self.push(Span::new(self.next, within.first - 1), State::Archived, 0);
         }
 
-        // `enough` is the last offset that the member needs. Without a strict limit, go on to the end
-        // of its batch.
+        // `last_needed` is the last offset that the member needs. Without a strict limit, go on to
+        // the end of its batch.
         let first = self.next;
-        let enough = first.saturating_add(left - 1).min(within.last);
-        let last = if order.is_strict {
-            enough
+        let last_needed = first.saturating_add(still_wanted - 1).min(within.last);
+        let last = if limits.is_strict {
+            last_needed
         } else {
-            let containing = fetched.iter().find(|batch| batch.last >= enough);
-            containing.filter(|batch| batch.base <= enough).map_or(enough, |batch| batch.last)
+            let containing = fetched.iter().find(|batch| batch.last >= last_needed);
+            containing
+                .filter(|batch| batch.base <= last_needed)
+                .map_or(last_needed, |batch| batch.last)
         };
 
         // Add the records as ranges of about the member's batch size, which end where batches of
         // the log end. With a strict limit they form a single range.
-        let batch_size = i64::try_from(order.batch_size).unwrap_or(i64::MAX);
-        let mut begin = first;
-        if !order.is_strict {
+        let batch_size = i64::try_from(limits.batch_size).unwrap_or(i64::MAX);
+        let mut range_start = first;
+        if !limits.is_strict {
             for batch in fetched {
-                if batch.base > begin && batch.base <= last && batch.base - begin >= batch_size {
-                    self.push(Span::new(begin, batch.base - 1), State::Available, 0);
-                    begin = batch.base;
+                if batch.base > range_start
+                    && batch.base <= last
+                    && batch.base - range_start >= batch_size
+                {
+                    self.push(Span::new(range_start, batch.base - 1), State::Available, 0);
+                    range_start = batch.base;
                 }
             }
         }
-        self.push(Span::new(begin, last), State::Available, 0);
+        self.push(Span::new(range_start, last), State::Available, 0);
         Span::new(first, last)
     }
 
@@ -180,15 +192,14 @@ impl Machine {
         {
             let records = records.intersect(within);
             let run = run.clone();
-            // This run belongs to another batch than the last one. Moving on to it ends the
-            // acquisition if the member has enough, or if records that were delivered often would
-            // be mixed with those of another batch.
+            // Moving on to another batch ends the acquisition if the member has enough, or if
+            // records that were delivered often would be mixed with those of another batch.
             if run.batch != acquisition.portion.batch {
                 // A member that has nothing yet gets this batch in any case, so then there is no
                 // need to search it for records that were delivered often.
-                let is_often = acquisition.taken > 0
+                let was_delivered_often = acquisition.taken > 0
                     && self.was_delivered_often(run.batch.intersect(within), acquisition.settings);
-                acquisition.enter_batch(run.batch, is_often);
+                acquisition.enter_batch(run.batch, was_delivered_often);
                 if acquisition.is_over {
                     return;
                 }
@@ -240,7 +251,7 @@ fn throttle_threshold(settings: &DeliverySettings) -> i16 {
 impl<'a> Acquisition<'a> {
     pub(super) fn new(
         member: &str,
-        order: &AcquireLimits,
+        limits: &AcquireLimits,
         rule: &'a dyn Rule,
         now: Millis,
         settings: &'a DeliverySettings,
@@ -249,10 +260,10 @@ impl<'a> Acquisition<'a> {
             settings,
             rule,
             lock: lock(member, now, settings),
-            wanted: i64::try_from(order.records_max).unwrap_or(i64::MAX),
-            is_strict: order.is_strict,
+            wanted: i64::try_from(limits.records_max).unwrap_or(i64::MAX),
+            is_strict: limits.is_strict,
             taken: 0,
-            portion: Portion { batch: NOTHING, taken: 0, max: None },
+            portion: Portion { batch: NO_BATCH, taken: 0, max: None },
             is_over: false,
             ranges: Vec::new(),
         }
@@ -280,10 +291,10 @@ impl<'a> Acquisition<'a> {
         // From half of the delivery limit on, the number of records that a member gets from this batch
         // is halved with each delivery, to single out a record that makes consumers fail.
         if run.deliveries >= throttle_threshold(self.settings) {
-            let shift =
+            let halvings =
                 u32::try_from(run.deliveries - throttle_threshold(self.settings) + 1).unwrap_or(0);
-            let fewer = run.batch.len().checked_shr(shift).unwrap_or(0).max(1);
-            let max = *self.portion.max.get_or_insert(fewer);
+            let reduced_count = run.batch.len().checked_shr(halvings).unwrap_or(0).max(1);
+            let max = *self.portion.max.get_or_insert(reduced_count);
             count = count.min(max - self.portion.taken);
         }
 

@@ -39,15 +39,18 @@ impl Choice {
         let in_order = runs.iter().take_while(|(records, _)| records.first <= within.last);
         for (records, run) in in_order.filter(|(_, run)| !run.state.is_final()) {
             let is_available = run.state == State::Available;
-            let seen = Span::new(records.first, records.last.min(within.last));
-            for (offset, fact) in facts.within(seen) {
-                // The filter matters only for available records: any other was delivered or delayed already.
-                let Some(fact) = fact.filter(|fact| !is_available || fact.is_wanted) else {
-                    // The record is missing from the log, or the group's filter excludes it.
-                    if is_available {
-                        verdicts.push((offset, Verdict::Archive));
+            let examined = Span::new(records.first, records.last.min(within.last));
+            for (offset, fact) in facts.within(examined) {
+                // A record without a fact is missing from the log. The group's filter matters only
+                // for available records: any other was delivered or delayed already.
+                let fact = match fact {
+                    Some(fact) if fact.is_wanted || !is_available => fact,
+                    _ => {
+                        if is_available {
+                            verdicts.push((offset, Verdict::Archive));
+                        }
+                        continue;
                     }
-                    continue;
                 };
 
                 // Only the oldest unfinished record of a key may be delivered. The key is noted

@@ -67,7 +67,7 @@ impl DeadLetters {
     }
 
     /// The first range of dead letters at or after `from`.
-    pub(crate) fn next(&self, from: Offset) -> Option<DeadLetterRange> {
+    pub(crate) fn first_range_from(&self, from: Offset) -> Option<DeadLetterRange> {
         let index = self.given_up.partition_point(|range| range.last < from);
         self.given_up
             .get(index)

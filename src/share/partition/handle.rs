@@ -36,7 +36,7 @@ pub struct SharePartition {
     pub(super) view: Arc<PartitionView>,
     /// The leader epoch in which the state was last read from the share coordinator. A read in a later epoch fences
     /// this share partition.
-    pub(super) read_in: AtomicI32,
+    pub(super) state_read_epoch: AtomicI32,
     /// The epoch of the state in the share coordinator. Setting the group's offsets begins a new one.
     pub(super) state_epoch: i32,
     pub(super) node: Arc<Dependencies>,
@@ -45,10 +45,10 @@ pub struct SharePartition {
     /// The requests that wait for records.
     pub(super) line: WaitingRequests,
     /// Wakes the task that expires locks, when a new lock expires earlier than all others.
-    pub(super) sooner: Notify,
+    pub(super) earlier_expiry: Notify,
     /// The leader epoch in which the share partition delivers records. The sign bit is set while it delivers none,
     /// because its state may be stale.
-    pub(super) valid_in: AtomicI32,
+    pub(super) delivery_epoch: AtomicI32,
     /// Whether the share partition was replaced, by another leader or by a newly initialized state.
     pub(super) has_ended: AtomicBool,
     /// The number of records whose locks have expired.
@@ -212,7 +212,7 @@ impl SharePartition {
         member: &str,
         fetched: &[FetchedBatch],
         facts: Vec<BatchFacts>,
-        order: &AcquireLimits,
+        limits: &AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let (mut state, now, settings) = self.lock_state();
         // Deliver nothing if another leader, or a new state, may have replaced this share
@@ -227,7 +227,7 @@ impl SharePartition {
         let aborted = fetched.iter().filter(|batch| batch.is_aborted);
         all_facts.add(aborted.map(|batch| BatchFacts::nothing(Span::new(batch.base, batch.last))));
 
-        let acquired = machine.select(member, fetched, order, all_facts, now, &settings);
+        let acquired = machine.select(member, fetched, limits, all_facts, now, &settings);
         all_facts.forget_before(machine.start);
 
         // Start the timer for the new locks, and tell the share coordinator of filtered records.
@@ -293,28 +293,28 @@ impl SharePartition {
 
     /// Whether the share partition has stopped delivering: another leader or a new state may have replaced it.
     pub(crate) fn is_over(&self) -> bool {
-        let valid_in = self.valid_in.load(Ordering::Acquire);
-        self.has_ended() || self.replica.check_reader(NONE, false) != Ok(valid_in)
+        let delivery_epoch = self.delivery_epoch.load(Ordering::Acquire);
+        self.has_ended() || self.replica.check_reader(NONE, false) != Ok(delivery_epoch)
     }
 
     /// Stops delivering records until the state is confirmed to be current.
     pub(super) fn suspend(&self) {
-        self.valid_in.fetch_or(LeaderEpoch::MIN, Ordering::AcqRel);
+        self.delivery_epoch.fetch_or(LeaderEpoch::MIN, Ordering::AcqRel);
     }
 
     /// Whether the state may be stale.
     pub(super) fn is_suspended(&self) -> bool {
-        self.valid_in.load(Ordering::Acquire) < 0
+        self.delivery_epoch.load(Ordering::Acquire) < 0
     }
 
     /// The last leader epoch in which this share partition delivered records.
     pub(super) fn last_epoch(&self) -> LeaderEpoch {
-        self.valid_in.load(Ordering::Acquire) & LeaderEpoch::MAX
+        self.delivery_epoch.load(Ordering::Acquire) & LeaderEpoch::MAX
     }
 
     /// Resumes delivery in a new leader epoch.
     pub(super) fn resume(self: &Arc<Self>, leader_epoch: LeaderEpoch) {
-        self.valid_in.store(leader_epoch, Ordering::Release);
+        self.delivery_epoch.store(leader_epoch, Ordering::Release);
         let (mut state, ..) = self.lock_state();
         self.schedule_expiry(&mut state);
         self.write_missed_later(&mut state);
@@ -329,7 +329,7 @@ impl SharePartition {
     pub(super) fn end(&self) {
         self.has_ended.store(true, Ordering::Release);
         self.state.lock().writes.clear();
-        self.sooner.notify_one();
+        self.earlier_expiry.notify_one();
         self.line.end();
     }
 

@@ -58,23 +58,23 @@ impl DeadLetters {
         let (from, last) = offsets.into_inner();
         let mut batch = BatchBuilder::new();
         let mut next = from;
-        // `self.next` returns the first range of records at or after an offset that need dead
-        // letters. Each turn of the loop handles only the first record of that range.
-        while let Some(records) = self.next(next).filter(|records| records.first <= last) {
-            let texts = self.headers(&records);
-            let headers_len: usize = texts.iter().map(|(name, text)| name.len() + text.len()).sum();
+        // Each turn of the loop handles only the first record of the range.
+        while let Some(range) = self.first_range_from(next).filter(|range| range.first <= last) {
+            let own_headers = self.headers(&range);
+            let headers_len: usize =
+                own_headers.iter().map(|(name, text)| name.len() + text.len()).sum();
             // As in Kafka, a dead letter that would be too large for the queue has only its headers.
             let original = originals
-                .get(&records.first)
+                .get(&range.first)
                 .filter(|original| OVERHEAD + headers_len + original.len() <= bytes_max);
             let size = OVERHEAD + headers_len + original.map_or(0, Original::len);
             if !batch.is_empty() && batch.uncompressed_size() + size > bytes_max {
-                return (batch.build(), records.first);
+                return (batch.build(), range.first);
             }
 
             let key = original.and_then(|original| original.key.as_deref());
             let value = original.and_then(|original| original.value.as_deref());
-            let headers = texts.iter().map(|(name, text)| RecordHeader {
+            let headers = own_headers.iter().map(|(name, text)| RecordHeader {
                 key: name.as_bytes(),
                 value: Some(text.as_bytes()),
             });
@@ -84,7 +84,7 @@ impl DeadLetters {
                 .map(|(name, bytes)| RecordHeader { key: name.as_bytes(), value: Some(bytes) });
             let headers: Vec<_> = headers.chain(original_headers).collect();
             batch.append_with_headers(now, key, value, headers.into_iter());
-            next = records.first + 1;
+            next = range.first + 1;
         }
         (batch.build(), last + 1)
     }
@@ -117,7 +117,7 @@ mod tests {
         let mut found = Vec::new();
         let mut next = 0;
         let mut batches = 0;
-        while letters.next(next).is_some() {
+        while letters.first_range_from(next).is_some() {
             let (batch, behind) = letters.batch(next..=20, &originals, 1_000, 700);
             let batch = split(&batch).next().expect("a batch").expect("a sound one");
             let mut records = batch.stream(1 << 20).expect("records");

@@ -63,9 +63,9 @@ impl Machine {
 
             // Records in a gap between stored ranges were acquired under a former leader, but no
             // outcome was stored. They are delivered again.
-            let unknown = Span::new(machine.next, records.first - 1);
-            if !unknown.is_empty() {
-                machine.push(unknown, State::Available, 0);
+            let gap = Span::new(machine.next, records.first - 1);
+            if !gap.is_empty() {
+                machine.push(gap, State::Available, 0);
             }
 
             let state =
@@ -81,8 +81,7 @@ impl Machine {
             machine.push(records, state, deliveries);
         }
 
-        // Move the start offset past the records that are done.
-        machine.advance();
+        machine.advance_start();
         Ok((machine, letters))
     }
 
@@ -152,7 +151,7 @@ impl Machine {
                 _ => self.runs.set(records, State::Available, run.deliveries),
             }
         }
-        self.advance();
+        self.advance_start();
         freed
     }
 
@@ -162,7 +161,7 @@ impl Machine {
         for (records, run) in self.runs.held_by(member) {
             self.free(records, &run, settings, &mut freed);
         }
-        self.advance();
+        self.advance_start();
         freed
     }
 
@@ -195,7 +194,7 @@ impl Machine {
                 }
             }
         }
-        self.advance();
+        self.advance_start();
         letters
     }
 
@@ -210,7 +209,7 @@ impl Machine {
         for (part, deliveries) in &parts {
             self.runs.set(*part, State::Archived, *deliveries);
         }
-        self.advance();
+        self.advance_start();
         parts.into_iter().map(|(part, count)| change(part, Outcome::Archived, count)).collect()
     }
 
@@ -220,12 +219,12 @@ impl Machine {
             self.runs.forget_before(log_start);
             self.start = log_start;
             self.next = self.next.max(log_start);
-            self.advance();
+            self.advance_start();
         }
     }
 
     /// Moves the start offset past the records that are done.
-    pub(super) fn advance(&mut self) {
+    pub(super) fn advance_start(&mut self) {
         while let Some((records, run)) = self.runs.first()
             && run.state.is_final()
         {

@@ -48,8 +48,7 @@ pub(super) async fn open(
 ) -> Result<Arc<SharePartition>, ErrorCode> {
     if let Some(former) = former.filter(|former| !former.has_ended()) {
         // After an unclean election the share coordinator must learn of this leader, by a read.
-        // `read_in` is the leader epoch in which `former` has last read the state.
-        let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
+        let must_read = former.state_read_epoch.load(Ordering::Acquire) != leader_epoch
             && replica.is_unclean(leader_epoch);
         if !must_read && may_continue(&former, leader_epoch).await? {
             former.resume(leader_epoch);
@@ -68,8 +67,8 @@ pub(super) async fn open(
     let mut stored = read(node, group, &replica, leader_epoch).await?;
     let view = replica.view().await?;
     let mut to_write_again = Vec::new();
-    let is_older = old_state_epoch == Some(stored.state_epoch);
-    if let Some(end) = find_truncation(&view, leader_epoch, &stored, is_older) {
+    let is_state_older_than_leader = old_state_epoch == Some(stored.state_epoch);
+    if let Some(end) = find_truncation(&view, leader_epoch, &stored, is_state_older_than_leader) {
         (stored, to_write_again) = rewind(node, group, &replica, stored, end).await?;
     }
 
@@ -94,16 +93,14 @@ pub(super) async fn open(
         group: group.into(),
         replica,
         view,
-        read_in: leader_epoch.into(),
+        state_read_epoch: leader_epoch.into(),
         state_epoch: stored.state_epoch,
         node: node.clone(),
         settings,
         state: SharedState::new(machine, Writes::new(progress)),
-        // The requests that wait for records, and the signal that wakes the task that expires
-        // locks.
         line: Default::default(),
-        sooner: Default::default(),
-        valid_in: leader_epoch.into(),
+        earlier_expiry: Default::default(),
+        delivery_epoch: leader_epoch.into(),
         has_ended: Default::default(),
         lock_timeouts: Default::default(),
     });
@@ -126,20 +123,22 @@ async fn may_continue(
     former: &SharePartition,
     leader_epoch: LeaderEpoch,
 ) -> Result<bool, ErrorCode> {
-    // `valid_in` is the leader epoch in which `former` delivers records. Each leader change begins
-    // a new epoch, so there was no other leader between two consecutive epochs.
-    if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
+    // Each leader change begins a new epoch. So if `former` delivers in the epoch just before this
+    // one, no other broker has led in between.
+    if former.delivery_epoch.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
         return Ok(true);
     }
 
-    let (stored_before, next) = {
+    let (stored_before, delivered_end) = {
         let state = former.state.lock();
         (state.writes.stored, state.machine.next)
     };
-    // `former` has delivered the records before `next`. The log must still have them all, which it
-    // does if they lie before the end of the last leader epoch in which `former` delivered.
-    let end = former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, end)| end);
-    if next > end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
+    // `former` has delivered the records before `delivered_end`. The log must still have them all,
+    // which it does if they lie before the end of the last leader epoch in which `former`
+    // delivered.
+    let epoch_end =
+        former.view.end_offset_for_epoch(former.last_epoch()).map(|(_, epoch_end)| epoch_end);
+    if delivered_end > epoch_end.unwrap_or_else(|| former.view.offset(Watch::LogEnd)) {
         // Another leader has truncated the log, and may have written other records at those offsets.
         return Ok(false);
     }
@@ -152,13 +151,13 @@ async fn may_continue(
     let has_same_start = (stored_before.start..=stored_after.start).contains(&summary.start_offset)
         || (former.is_busy() && summary.start_offset >= stored_before.start);
     // A later leader has read the state since `former` did.
-    let is_fenced = summary.leader_epoch > former.read_in.load(Ordering::Acquire);
+    let is_fenced = summary.leader_epoch > former.state_read_epoch.load(Ordering::Acquire);
     if !has_same_start || is_fenced || summary.state_epoch != former.state_epoch {
         return Ok(false);
     }
 
-    // If epochs lie in between, one of their leaders that is cut off could still read the state,
-    // and so fence this broker. Reading the state now fences those leaders instead.
+    // Another broker may have led in an epoch in between. If it has not learnt of its replacement,
+    // it could still read the state, and so fence this broker. Reading the state now prevents that.
     let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
     Ok(has_no_gap || fence_others(former, leader_epoch).await?)
 }
@@ -172,7 +171,7 @@ async fn fence_others(
     leader_epoch: LeaderEpoch,
 ) -> Result<bool, ErrorCode> {
     let stored = read(&former.node, &former.group, &former.replica, leader_epoch).await?;
-    former.read_in.store(leader_epoch, Ordering::Release);
+    former.state_read_epoch.store(leader_epoch, Ordering::Release);
     let is_behind =
         former.state.lock().machine.is_behind(stored.start_offset, &stored.state_batches);
     Ok(stored.state_epoch == former.state_epoch && !is_behind)
@@ -312,9 +311,9 @@ async fn read(
         .ok_or(ErrorCode::UnknownServerError)?;
     result_for_members(result.error_code)?;
     // The leadership may have moved during the read, without the share coordinator knowing it yet.
-    // With these arguments, `check_reader` returns the current leader epoch only if this broker
-    // leads.
-    if replica.check_reader(NONE, false) != Ok(leader_epoch) {
+    let from_any_replica = false;
+    let epoch_if_leading = replica.check_reader(NONE, from_any_replica);
+    if epoch_if_leading != Ok(leader_epoch) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     Ok(result)

@@ -36,7 +36,7 @@ impl Machine {
         let choice = Choice::new(&self.runs, facts, within, order.records_max, now);
         let mut acquisition = Acquisition::new(member, order, &choice, now, settings);
         self.take_available(within, &mut acquisition);
-        self.advance();
+        self.advance_start();
         acquisition.answer()
     }
 

@@ -54,7 +54,7 @@ impl SharePartition {
         let Some(next) = state.machine.runs.next_end() else { return };
         match state.timed {
             Some(timed) if timed <= next => return,
-            Some(_) => self.sooner.notify_one(),
+            Some(_) => self.earlier_expiry.notify_one(),
             None => self.run(self.clone().run_expiry_timer()),
         }
         state.timed = Some(next);
@@ -65,7 +65,7 @@ impl SharePartition {
         while let Some(wait_ms) = self.until_next_end() {
             let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
             // Wakes at the next expiry, or when an earlier one is added, whichever comes first.
-            let _ = tokio::time::timeout(wait, self.sooner.notified()).await;
+            let _ = tokio::time::timeout(wait, self.earlier_expiry.notified()).await;
         }
     }
 

@@ -206,7 +206,7 @@ impl SharePartition {
             partition: self.replica.id.partition,
             state_epoch: self.state_epoch,
             // The share coordinator knows this leader by the epoch in which it has read the state.
-            leader_epoch: self.read_in.load(Ordering::Acquire),
+            leader_epoch: self.state_read_epoch.load(Ordering::Acquire),
             start_offset: machine.start,
             delivery_complete_count: i32::try_from(machine.runs.complete()).unwrap_or(i32::MAX),
             state_batches: joined(writes.iter().flat_map(|write| &write.changes)),
@@ -243,12 +243,12 @@ impl SharePartition {
         let mut state = self.state.lock();
         // Where the next fetch would begin, to see afterwards whether records have become
         // available.
-        let before = state.machine.next_fetch_offset(&settings);
+        let fetch_offset_before = state.machine.next_fetch_offset(&settings);
         let mut replies = Vec::new();
         for Write { mut changes, reply } in writes {
             match (reply, result) {
-                // A member's acknowledgement, which `stored` makes final or rolls back. Records
-                // that it gives up may now need dead letters.
+                // Only a member's acknowledgement waits for a reply. The records that it gives up
+                // may now need dead letters.
                 (Some(reply), _) => {
                     let letters = state.machine.stored(&changes, result.is_ok());
                     if result.is_ok() {
@@ -275,7 +275,7 @@ impl SharePartition {
         }
         // Locks and delays may have changed, and so may the time at which the next one ends.
         self.schedule_expiry(&mut state);
-        self.wake_if_available(before, &state, &settings);
+        self.wake_if_available(fetch_offset_before, &state, &settings);
         drop(state);
 
         if ends_share_partition(code) {
