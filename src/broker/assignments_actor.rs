@@ -130,19 +130,19 @@ pub struct Assignments {
     spec: AssignmentsSpec,
     pending: Pending,
     /// Whether a request is under way or scheduled.
-    busy: bool,
+    is_sending_or_scheduled: bool,
     watch: DeathWatch,
 }
 
 impl Assignments {
     /// An actor with nothing to report.
     pub fn new(spec: AssignmentsSpec, watch: DeathWatch) -> Self {
-        Self { spec, pending: Pending::default(), busy: false, watch }
+        Self { spec, pending: Pending::default(), is_sending_or_scheduled: false, watch }
     }
 
     fn send_later(&mut self, wait: Duration, ctx: &mut Context<Self>) {
-        if !self.busy && self.pending.count() > 0 {
-            self.busy = true;
+        if !self.is_sending_or_scheduled && self.pending.count() > 0 {
+            self.is_sending_or_scheduled = true;
             ctx.run_later(wait, Self::send);
         }
     }
@@ -168,8 +168,8 @@ impl Assignments {
     /// Sends the pending reports to the controller, once the broker is running, and schedules the
     /// next request when the answer has come.
     fn send(&mut self, ctx: &mut Context<Self>) {
-        // `busy` means that a request is scheduled or under way. The scheduled call is this one.
-        self.busy = false;
+        // This is the scheduled call, and no request is under way yet.
+        self.is_sending_or_scheduled = false;
         // Drop the reports that the metadata already shows, and those of replicas that have left.
         self.forget_known();
         self.watch.detail(format!("{} replicas to report", self.pending.count()));
@@ -180,8 +180,8 @@ impl Assignments {
             // This metadata version stores no log directories, so nothing is reported. The replica
             // moves that wait for their report go on at once.
             let waiting = std::mem::take(&mut self.pending).waiting;
-            for stored in waiting.into_values().flatten() {
-                confirm(stored);
+            for waiting_move in waiting.into_values().flatten() {
+                confirm(waiting_move);
             }
             return;
         }
@@ -189,18 +189,18 @@ impl Assignments {
             return self.send_later(BACKOFF, ctx);
         }
 
-        let sent = self.pending.next();
-        if sent.is_empty() {
+        let reports = self.pending.next();
+        if reports.is_empty() {
             return;
         }
-        self.busy = true;
-        let asked =
-            self.spec.controller.send(build_request(self.spec.node_id, broker_epoch, &sent));
-        ctx.spawn(wrap_future::<_, Self>(asked).map(move |answer, actor, ctx| {
-            actor.busy = false;
+        self.is_sending_or_scheduled = true;
+        let sending =
+            self.spec.controller.send(build_request(self.spec.node_id, broker_epoch, &reports));
+        ctx.spawn(wrap_future::<_, Self>(sending).map(move |answer, actor, ctx| {
+            actor.is_sending_or_scheduled = false;
             let wait = match answer {
                 Ok(response) if response.error_code == 0 => {
-                    actor.answered(&sent, &response);
+                    actor.answered(&reports, &response);
                     // A short wait, in which further reports gather for the next request.
                     GATHER
                 }
@@ -247,10 +247,10 @@ impl Assignments {
 fn build_request(
     broker_id: NodeId,
     broker_epoch: i64,
-    sent: &[(TopicIdPartition, Uuid)],
+    reports: &[(TopicIdPartition, Uuid)],
 ) -> AssignReplicasToDirsRequest {
     let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
-    for (id, directory) in sent {
+    for (id, directory) in reports {
         let partition = PartitionData { partition_index: id.partition, ..Default::default() };
         let topics = directories.entry(*directory).or_default();
         topics.entry(id.topic_id).or_default().push(partition);

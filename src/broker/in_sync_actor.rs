@@ -57,7 +57,7 @@ pub struct InSync {
     /// The leader replicas with an ISR proposal to send.
     pending: BTreeMap<TopicIdPartition, Arc<Replica>>,
     /// Whether a request is under way or scheduled.
-    busy: bool,
+    is_sending_or_scheduled: bool,
     watch: DeathWatch,
 }
 
@@ -67,7 +67,7 @@ type Sent = Vec<(Arc<Replica>, Proposal)>;
 impl InSync {
     /// An actor without proposals. The first lag check finds those that an earlier incarnation did not send.
     pub fn new(spec: InSyncSpec, watch: DeathWatch) -> Self {
-        Self { spec, pending: BTreeMap::new(), busy: false, watch }
+        Self { spec, pending: BTreeMap::new(), is_sending_or_scheduled: false, watch }
     }
 
     /// Has all leaders look for lagging followers, sends their proposals, and schedules the next
@@ -98,8 +98,8 @@ impl InSync {
     }
 
     fn send_later(&mut self, wait: Duration, ctx: &mut Context<Self>) {
-        if !self.busy && !self.pending.is_empty() {
-            self.busy = true;
+        if !self.is_sending_or_scheduled && !self.pending.is_empty() {
+            self.is_sending_or_scheduled = true;
             ctx.run_later(wait, Self::send);
         }
     }
@@ -107,27 +107,29 @@ impl InSync {
     /// Sends the pending proposals in one request, and schedules the next one when the answer has
     /// come.
     fn send(&mut self, ctx: &mut Context<Self>) {
-        // `busy` means that a request is scheduled or under way. The scheduled call is this one.
-        self.busy = false;
+        // This is the scheduled call, and no request is under way yet.
+        self.is_sending_or_scheduled = false;
         let (_, broker_epoch) = *self.spec.state_and_epoch.borrow();
         let mut sent = Sent::new();
         while sent.len() < REQUEST_MAX
             && let Some((_, replica)) = self.pending.pop_first()
         {
             // A metadata update may have resolved the proposal in the meantime.
-            sent.extend(replica.proposal().map(|proposal| (replica, proposal)));
+            if let Some(proposal) = replica.proposal() {
+                sent.push((replica, proposal));
+            }
         }
         if sent.is_empty() {
             return;
         }
 
-        self.busy = true;
+        self.is_sending_or_scheduled = true;
         self.watch.detail(format!("{} partitions with in-sync changes", sent.len()));
         let proposals = sent.iter().map(|(replica, proposal)| (replica.id, proposal));
         let request = request(self.spec.node_id, broker_epoch, proposals);
         let asked = self.spec.controller.send(request);
         ctx.spawn(wrap_future::<_, Self>(asked).map(move |answer, actor, ctx| {
-            actor.busy = false;
+            actor.is_sending_or_scheduled = false;
             actor.answered(sent, answer);
             // Proposals that must be repeated, or have come meanwhile, wait for a short backoff.
             let wait = if actor.pending.is_empty() { Duration::ZERO } else { BACKOFF };

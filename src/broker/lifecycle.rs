@@ -172,25 +172,25 @@ pub struct Lifecycle {
     /// Whether the partitions are started. Until then heartbeats ask for fencing.
     ready: bool,
     /// The offset up to which the metadata is published here; −1 for nothing.
-    published: Offset,
+    published_offset: Offset,
     offline_dirs: Vec<Uuid>,
     cordoned_dirs: Option<Vec<Uuid>>,
     /// The time at which an unregistered broker gives up.
-    deadline: Millis,
+    registration_deadline: Millis,
     /// The number of consecutive failures. Each doubles the backoff.
     failures: u32,
     /// Whether a request is under way. An event tells its outcome.
     in_flight: bool,
     /// Whether the controller should learn of a change at once.
-    urgent: bool,
+    must_send_now: bool,
     /// Whether another broker waits for this one's next heartbeat.
     is_awaited: bool,
     /// How often the controller has answered that the broker may not stop yet.
     stops_refused: u32,
     /// When the broker stops without the controller's permission, unless the controller answers before.
-    stops_alone_at: Millis,
+    stop_without_permission_at: Millis,
     /// The time of the next request.
-    next_at: Millis,
+    next_request_at: Millis,
     last_error: Option<ErrorCode>,
 }
 
@@ -207,17 +207,17 @@ impl Lifecycle {
             epoch,
             registered: false,
             ready: false,
-            published: -1,
+            published_offset: -1,
             offline_dirs: Vec::new(),
             cordoned_dirs: None,
-            deadline: Millis::MAX,
+            registration_deadline: Millis::MAX,
             failures: 0,
             in_flight: false,
-            urgent: false,
+            must_send_now: false,
             is_awaited: false,
             stops_refused: 0,
-            stops_alone_at: Millis::MAX,
-            next_at: 0,
+            stop_without_permission_at: Millis::MAX,
+            next_request_at: 0,
             last_error: None,
         }
     }
@@ -227,16 +227,17 @@ impl Lifecycle {
         if self.registered { self.epoch } else { -1 }
     }
 
-    /// Handles one event, and returns what the actor shall do. An event that sets `urgent` makes
-    /// the next request leave at once.
+    /// Handles one event, and returns what the actor shall do. An event that sets `must_send_now`
+    /// makes the next request leave at once.
     pub(crate) fn step(&mut self, event: Event, now: Millis) -> Vec<Effect> {
         let mut effects = Vec::new();
         match event {
             Event::Start => {
                 // The broker gives up if it is not registered by then.
-                self.deadline = now.saturating_add(self.settings.registration_timeout_ms);
+                self.registration_deadline =
+                    now.saturating_add(self.settings.registration_timeout_ms);
                 self.enter(State::Starting, &mut effects);
-                self.urgent = true;
+                self.must_send_now = true;
             }
             Event::Registered(Ok(epoch)) => self.on_registered(epoch, now),
             // The controller has answered a heartbeat.
@@ -252,25 +253,27 @@ impl Lifecycle {
             Event::Awaited(is_awaited) => self.is_awaited = is_awaited,
             // The partitions have started, so the broker may be unfenced.
             Event::Ready => {
-                self.urgent |= !self.ready;
+                if !self.ready {
+                    self.must_send_now = true;
+                }
                 self.ready = true;
             }
             Event::DirsFailed(dirs) => {
                 self.offline_dirs = dirs;
-                self.urgent = true;
+                self.must_send_now = true;
             }
             Event::DirsCordoned(dirs) => {
                 // Cordoned directories are reported only once the metadata has this registration.
-                self.urgent |= self.sees_own_registration() && dirs != self.cordoned_dirs;
+                self.must_send_now |= self.sees_own_registration() && dirs != self.cordoned_dirs;
                 self.cordoned_dirs = dirs;
             }
             // The report on where the logs of partitions without a leader end has changed.
             // Elections wait for it.
-            Event::Surveyed => self.urgent |= self.registered,
+            Event::Surveyed => self.must_send_now |= self.registered,
             Event::Changed => {
                 // The content of the registration has changed, so register again.
                 self.registered = false;
-                self.urgent = true;
+                self.must_send_now = true;
             }
             Event::Stop { controlled } => self.stop(controlled, now, &mut effects),
             Event::Tick => {}
@@ -290,23 +293,23 @@ impl Lifecycle {
         self.failures = 0;
         self.registered = true;
         self.epoch = epoch;
-        self.deadline = Millis::MAX;
-        self.next_at = now + self.settings.heartbeat_interval_ms;
-        self.urgent |= self.published >= epoch;
+        self.registration_deadline = Millis::MAX;
+        self.next_request_at = now + self.settings.heartbeat_interval_ms;
+        self.must_send_now |= self.published_offset >= epoch;
     }
 
     /// Whether the published metadata includes this registration, and so all earlier decisions.
     const fn sees_own_registration(&self) -> bool {
-        self.registered && self.published >= self.epoch
+        self.registered && self.published_offset >= self.epoch
     }
 
     /// Records the published metadata offset. A heartbeat is sent at once when the metadata first includes the
     /// registration, and later only while another broker waits for it.
     fn publish(&mut self, offset: Offset) {
-        let shows_me = self.published < self.epoch && offset >= self.epoch;
-        let is_awaited = self.is_awaited && offset > self.published;
-        self.urgent |= self.registered && (shows_me || is_awaited);
-        self.published = self.published.max(offset);
+        let shows_me = self.published_offset < self.epoch && offset >= self.epoch;
+        let is_awaited = self.is_awaited && offset > self.published_offset;
+        self.must_send_now |= self.registered && (shows_me || is_awaited);
+        self.published_offset = self.published_offset.max(offset);
     }
 
     /// Moves the broker on to the next state if the controller's response allows it.
@@ -318,7 +321,7 @@ impl Lifecycle {
     ) {
         self.in_flight = false;
         self.failures = 0;
-        self.next_at = now + self.settings.heartbeat_interval_ms;
+        self.next_request_at = now + self.settings.heartbeat_interval_ms;
 
         if self.state == State::Starting && status.caught_up {
             self.enter(State::Recovery, effects);
@@ -327,18 +330,17 @@ impl Lifecycle {
             self.enter(State::Running, effects);
         }
 
-        // If `urgent` is set, this heartbeat was sent before the broker asked to stop, so its
-        // response says nothing about that.
-        if self.state == State::PendingControlledShutdown && !self.urgent {
-            // The controller still answers, so put off the time at which the broker stops without
-            // it.
-            self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
+        // If `must_send_now` is set, this heartbeat was sent before the broker asked to stop, so
+        // its response says nothing about that.
+        if self.state == State::PendingControlledShutdown && !self.must_send_now {
+            // The controller still answers, so the broker goes on waiting for its permission.
+            self.stop_without_permission_at = now + self.settings.heartbeat_timeout_ms();
             if status.should_shut_down {
                 self.enter(State::ShuttingDown, effects);
             } else {
                 // The broker may not stop yet. Ask again soon, and then at growing intervals.
                 let backoff = Backoff::new(SHUTDOWN_RETRY_MS, self.settings.heartbeat_interval_ms);
-                self.next_at = now + backoff.after(self.stops_refused).delay_ms();
+                self.next_request_at = now + backoff.after(self.stops_refused).delay_ms();
                 self.stops_refused += 1;
             }
         }
@@ -355,9 +357,9 @@ impl Lifecycle {
         } else {
             REGISTRATION_BACKOFF_MAX_MS
         };
-        self.next_at = now + Backoff::new(first, longest).after(self.failures).delay_ms();
+        self.next_request_at = now + Backoff::new(first, longest).after(self.failures).delay_ms();
         self.failures += 1;
-        self.urgent = false;
+        self.must_send_now = false;
     }
 
     /// Begins the shutdown. Only a running broker asks the controller first.
@@ -365,8 +367,8 @@ impl Lifecycle {
         match self.state {
             State::Running if controlled => {
                 self.enter(State::PendingControlledShutdown, effects);
-                self.stops_alone_at = now + self.settings.heartbeat_timeout_ms();
-                self.urgent = true;
+                self.stop_without_permission_at = now + self.settings.heartbeat_timeout_ms();
+                self.must_send_now = true;
             }
             State::PendingControlledShutdown if controlled => {}
             State::ShuttingDown => {}
@@ -381,7 +383,7 @@ impl Lifecycle {
             return;
         }
         // The operator must notice that the broker cannot register. Kafka ends the process as well.
-        if !self.registered && now >= self.deadline {
+        if !self.registered && now >= self.registration_deadline {
             let error = self.last_error;
             self.enter(State::ShuttingDown, effects);
             effects.push(Effect::Fail(error));
@@ -389,7 +391,8 @@ impl Lifecycle {
         }
         // The controller has stopped answering, so stop without its permission. When a whole
         // cluster stops, nobody is left to take the last leaderships.
-        if self.state == State::PendingControlledShutdown && now >= self.stops_alone_at {
+        if self.state == State::PendingControlledShutdown && now >= self.stop_without_permission_at
+        {
             self.enter(State::ShuttingDown, effects);
             return;
         }
@@ -397,9 +400,12 @@ impl Lifecycle {
         if self.in_flight {
             return;
         }
-        let is_urgent = std::mem::take(&mut self.urgent);
-        if !is_urgent && now < self.next_at {
-            let wake_at = self.next_at.min(self.deadline).min(self.stops_alone_at);
+        let is_urgent = std::mem::take(&mut self.must_send_now);
+        if !is_urgent && now < self.next_request_at {
+            let wake_at = self
+                .next_request_at
+                .min(self.registration_deadline)
+                .min(self.stop_without_permission_at);
             effects.push(Effect::WakeAt(wake_at));
             return;
         }
@@ -415,7 +421,7 @@ impl Lifecycle {
             if self.sees_own_registration() { self.cordoned_dirs.clone() } else { None };
         effects.push(Effect::Heartbeat {
             epoch: self.epoch,
-            metadata_offset: self.published,
+            metadata_offset: self.published_offset,
             want_fence: !self.ready,
             want_shut_down: self.state == State::PendingControlledShutdown,
             offline_dirs: self.offline_dirs.clone(),

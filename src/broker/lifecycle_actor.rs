@@ -85,7 +85,7 @@ pub struct LifecycleActor {
     /// The listeners of the latest registration.
     listeners: Vec<Listener>,
     /// Whether the broker has registered again to report its log directories.
-    dirs_told: bool,
+    has_reported_dirs: bool,
     /// The error of the last heartbeat, if the controller refused it.
     refusal: Option<ErrorCode>,
     /// The time of the next warning, while registrations fail.
@@ -108,7 +108,7 @@ impl LifecycleActor {
             wake: None,
             ready: false,
             listeners: Vec::new(),
-            dirs_told: false,
+            has_reported_dirs: false,
             refusal: None,
             warn_at: None,
             log_ends: Arc::default(),
@@ -202,7 +202,8 @@ impl LifecycleActor {
                 self.spec.state_and_epoch.send_replace((state, self.machine.epoch()));
             }
             Effect::Fail(code) => {
-                // This ends the process. Restarting only the actor would wait as long again.
+                // The message makes the node end its process. A restart of only this actor would
+                // just wait for the whole registration timeout again.
                 self.spec.lost.send_replace(Some(registration_failure_message(code)));
             }
             Effect::WakeAt(time) => self.wake_at(time, ctx),
@@ -288,22 +289,25 @@ impl LifecycleActor {
         self.is_surveying = true;
         let surveyor = self.spec.surveyor.clone();
         // Logs that are unchanged since the last report are not asked again.
-        let before = self.log_ends.clone();
+        let last_report = self.log_ends.clone();
         let topics = self.topics.clone();
-        let surveying = async move { surveyor.survey(&replicas, &before).await };
-        ctx.spawn(wrap_future::<_, Self>(surveying).map(move |(report, is_whole), actor, ctx| {
-            actor.is_surveying = false;
-            let has_news = report.iter().any(|(id, entry)| actor.log_ends.get(id) != Some(entry));
-            actor.log_ends = Arc::new(report);
-            if has_news {
-                actor.step(Event::Surveyed, ctx);
-            }
-            // Go on if time ran out before all logs were asked, or the metadata has changed
-            // meanwhile.
-            if !is_whole || !topics.is_same(&actor.topics) {
-                actor.survey(ctx);
-            }
-        }));
+        let surveying = async move { surveyor.survey(&replicas, &last_report).await };
+        ctx.spawn(wrap_future::<_, Self>(surveying).map(
+            move |(report, is_complete), actor, ctx| {
+                actor.is_surveying = false;
+                let has_changed =
+                    report.iter().any(|(id, entry)| actor.log_ends.get(id) != Some(entry));
+                actor.log_ends = Arc::new(report);
+                if has_changed {
+                    actor.step(Event::Surveyed, ctx);
+                }
+                // Go on if time ran out before all logs were asked, or the metadata has changed
+                // meanwhile.
+                if !is_complete || !topics.is_same(&actor.topics) {
+                    actor.survey(ctx);
+                }
+            },
+        ));
     }
 
     /// Whether the set of replicas without a leader may have changed from the topics `before` to
@@ -341,9 +345,9 @@ impl LifecycleActor {
                     }))
                 }
             };
-            if let Event::Heard(heard) = &event {
+            if let Event::Heard(status) = &event {
                 // This warns the operator once if the controller refuses the heartbeats.
-                actor.note_refusal(heard.err());
+                actor.note_refusal(status.err());
             }
             // While there are logs without a leader, look at them again after each heartbeat: a
             // disk may have recovered or failed.
@@ -413,12 +417,12 @@ impl Handler<Published> for LifecycleActor {
         // Register again in three cases: the cluster has begun to support log directories since the
         // registration (only once), the controllers were recovered from a copy that lacks the
         // registration, or the listeners have changed.
-        let lacks_dirs = !self.dirs_told && self.lacks_dirs(&published.image);
-        if lacks_dirs
+        let must_report_dirs = !self.has_reported_dirs && self.lacks_dirs(&published.image);
+        if must_report_dirs
             || self.is_forgotten(&published.image)
             || self.listeners != (self.spec.listeners)()
         {
-            self.dirs_told |= lacks_dirs;
+            self.has_reported_dirs |= must_report_dirs;
             self.step(Event::Changed, ctx);
         }
 

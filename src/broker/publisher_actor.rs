@@ -278,18 +278,18 @@ impl Publisher {
     }
 
     /// Sends the latest image to the partitions, waits until they have applied it or `deadline` has
-    /// come, and then publishes it (`show`). The actor handles no other message meanwhile.
+    /// come, and then publishes it. The actor handles no other message meanwhile.
     fn wait_for_partitions(&mut self, change: Change, deadline: Instant, ctx: &mut Context<Self>) {
         let (Some(partitions), Some(spec)) = (&mut self.partitions, &self.spec.partitions) else {
             // A node that is only a controller has no partitions.
-            return self.show(&change, ctx);
+            return self.publish_image(&change, ctx);
         };
         let is_delivered = partitions.catch_up(&self.latest, Some(&change));
         if !is_delivered && Instant::now() < deadline {
             // The partitions' manager is starting, for the first time or after a failure, and
             // cannot take the image yet. Try again soon.
-            let soon = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
-            return ctx.wait(soon.map(move |(), publisher, ctx| {
+            let delay = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
+            return ctx.wait(delay.map(move |(), publisher, ctx| {
                 publisher.wait_for_partitions(change, deadline, ctx)
             }));
         }
@@ -306,12 +306,12 @@ impl Publisher {
                     "publishing metadata that the partitions have not applied yet"
                 );
             }
-            publisher.show(&change, ctx);
+            publisher.publish_image(&change, ctx);
         }));
     }
 
     /// Publishes the image: from here on every request sees it. The subscribers are notified afterwards.
-    fn show(&mut self, change: &Change, ctx: &mut Context<Self>) {
+    fn publish_image(&mut self, change: &Change, ctx: &mut Context<Self>) {
         self.spec.image.store(self.latest.clone());
         self.watch.detail(format!("offset {}", self.latest.provenance.offset));
         if self.schedule.take(self.spec.clock.monotonic()) {

@@ -44,7 +44,7 @@ pub(crate) enum Effect {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registrar {
     /// Whether the metadata supports registrations, and lacks the one of this incarnation.
-    wanted: bool,
+    needs_registration: bool,
     in_flight: bool,
     /// Whether the registration was accepted while the metadata does not show it yet.
     accepted: bool,
@@ -75,10 +75,12 @@ impl Registrar {
             Event::Published { supported, registered } => {
                 // `supported` tells that the metadata version has registrations of controllers, and
                 // `registered` that the metadata has the one of this process.
-                self.wanted = supported && !registered;
+                self.needs_registration = supported && !registered;
                 // `accepted` suppresses further requests until the metadata shows the registration.
                 // It is cleared then, so that a later loss of the registration is repaired.
-                self.accepted &= self.wanted;
+                if !self.needs_registration {
+                    self.accepted = false;
+                }
             }
             Event::Accepted => {
                 self.in_flight = false;
@@ -93,7 +95,7 @@ impl Registrar {
             Event::Tick => {}
         }
 
-        if !self.wanted || self.in_flight || self.accepted {
+        if !self.needs_registration || self.in_flight || self.accepted {
             return None;
         }
         if now < self.next_at {
