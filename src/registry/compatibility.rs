@@ -85,12 +85,14 @@ fn compare(
 
     // FORWARD: the old schema must read the new one's records. BACKWARD: the other way round. FULL
     // needs both, so each direction is checked unless the level names only the other.
+    let checks_forward = !settings.level().starts_with("BACKWARD");
+    let checks_backward = !settings.level().starts_with("FORWARD");
     let mut reasons = Vec::new();
-    if !settings.level().starts_with("BACKWARD") {
+    if checks_forward {
         let differences = old.incompatibilities(&draft.schema, policy);
         reasons.extend(differences.iter().map(|difference| difference.message(Reader::Old)));
     }
-    if !settings.level().starts_with("FORWARD") {
+    if checks_backward {
         let differences = draft.schema.incompatibilities(&old, policy);
         reasons.extend(differences.iter().map(|difference| difference.message(Reader::New)));
     }

@@ -197,6 +197,8 @@ fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
     let has_valid_name = name.starts_with(|first: char| first.is_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-'))
         && name.chars().count() <= NAME_MAX;
+    // A rule that runs in both directions may have an action for each, separated by a comma.
+    let runs_in_both_directions = matches!(mode, "WRITEREAD" | "UPDOWN");
     let has_two_actions =
         ["onSuccess", "onFailure"].iter().any(|field| text_field(rule, field).contains(','));
 
@@ -210,8 +212,7 @@ fn check_rule(rule: &Object, modes: [&str; 3]) -> Result<(), String> {
         Err("its kind must be TRANSFORM or CONDITION".to_owned())
     } else if !modes.contains(&mode) {
         Err(format!("its mode must be one of {}", modes.join(", ")))
-    // These two modes run in both directions, and may have an action for each.
-    } else if has_two_actions && !matches!(mode, "WRITEREAD" | "UPDOWN") {
+    } else if has_two_actions && !runs_in_both_directions {
         Err("only the modes WRITEREAD and UPDOWN have two actions".to_owned())
     } else {
         Ok(())

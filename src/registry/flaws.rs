@@ -31,11 +31,11 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
     let mut newly_masked = Vec::from_iter(
         after.tagged.difference(&before.tagged).filter(|field| !before.clear.contains(*field)),
     );
-    let mut gone = Vec::from_iter(before.tagged.difference(&after.tagged));
+    let mut no_longer_masked = Vec::from_iter(before.tagged.difference(&after.tagged));
 
     // A masked field that reappears, still masked, under the same simple name has only moved with
     // its renamed type. Such pairs cancel out.
-    gone.retain(|old| {
+    no_longer_masked.retain(|old| {
         let moved = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
         if let Some(index) = moved {
             newly_masked.remove(index);
@@ -45,7 +45,7 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
 
     // If it reappears in clear under the same simple name, it is certainly revealed.
     let added = Vec::from_iter(after.clear.difference(&before.clear));
-    for old in &gone {
+    for old in &no_longer_masked {
         if let Some(new) = added.iter().find(|new| simple_name(new) == simple_name(old)) {
             return Some(format!(
                 "the masked field {old} has become {new}, which is in clear. Tag it"
@@ -58,13 +58,13 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
     let clear_before = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
     let added: Vec<_> =
         added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))).collect();
-    let may_be_renamed = gone.len() > newly_masked.len() && !added.is_empty();
+    let may_be_renamed = no_longer_masked.len() > newly_masked.len() && !added.is_empty();
     if !is_latest || !may_be_renamed {
         return None;
     }
     Some(format!(
         "it drops the masked {}, and adds {} in clear. If that is the same data, tag it; otherwise make these changes in two versions",
-        list(gone),
+        list(no_longer_masked),
         list(added)
     ))
 }

@@ -77,11 +77,11 @@ struct Meaning {
     /// Protobuf perhaps the message indexes.
     prefix: Vec<u8>,
     /// The plans under the topic's subjects.
-    own: Plans,
+    own_plans: Plans,
     /// Whether a newer state might have such plans.
-    is_missed: bool,
+    may_be_in_newer_state: bool,
     /// For an id that only other subjects have, their plans. They can prove that data are secret, but not harmless.
-    foreign: Option<OnceCell<Vec<Arc<Plan>>>>,
+    foreign_plans: Option<OnceCell<Vec<Arc<Plan>>>>,
 }
 
 /// Caches the meanings of the ids that were met among the keys, or among the values.
@@ -105,20 +105,18 @@ impl MeaningCache<'_> {
     /// returns their index in `meanings`. `bytes` is the header or the data that begins with the
     /// id. An id that these subjects lack is cached too, with the reason.
     ///
-    /// A `Meaning` is the cache entry for all data that begin with its `prefix`. `is_missed` says
-    /// that a newer state of the registry might have the id. `foreign` is set only for an id that
-    /// the topic's subjects lack, and later gets the plans of the other subjects that have it.
+    /// A `Meaning` is the cache entry for all data that begin with its `prefix`.
     fn learn(&mut self, frame: &Frame<'_>, bytes: &[u8]) -> usize {
         // The side is the topic's keys or its values, and knows the subjects for them.
         let side = self.side;
         let meaning = match side.version(frame) {
             Ok((prefix, version)) => Meaning {
                 prefix,
-                own: side.plans(frame.id, version),
-                is_missed: false,
-                foreign: None,
+                own_plans: side.plans(frame.id, version),
+                may_be_in_newer_state: false,
+                foreign_plans: None,
             },
-            Err((why, is_missed)) => {
+            Err((why, may_be_in_newer_state)) => {
                 let mut prefix = bytes[..id_length(frame)].to_vec();
                 // If subjects are named after records, the same id may be right for another message
                 // of a Protobuf file. So the failure is cached only for these message indexes. The
@@ -133,16 +131,17 @@ impl MeaningCache<'_> {
                 }
 
                 // The reader waits if the schema is missing but may still arrive.
-                let unusable = if is_missed && side.awaits(frame) {
+                let unusable = if may_be_in_newer_state && side.awaits(frame) {
                     Unusable::NotYet
                 } else {
                     Unusable::Never
                 };
                 Meaning {
                     prefix,
-                    own: Err(unusable(why)),
-                    is_missed,
-                    foreign: Some(OnceCell::new()),
+                    own_plans: Err(unusable(why)),
+                    may_be_in_newer_state,
+                    // The plans of other subjects that have the id are compiled when needed.
+                    foreign_plans: Some(OnceCell::new()),
                 }
             }
         };
@@ -164,8 +163,10 @@ impl Meaning {
     /// Returns the plans of the topic's own subjects, or else those of the other subjects with this
     /// id.
     fn plans(&self, side: Side<'_>, frame: &Frame<'_>) -> &[Arc<Plan>] {
-        let Some(foreign) = &self.foreign else { return self.own.as_deref().unwrap_or_default() };
-        foreign.get_or_init(|| {
+        let Some(foreign_plans) = &self.foreign_plans else {
+            return self.own_plans.as_deref().unwrap_or_default();
+        };
+        foreign_plans.get_or_init(|| {
             // Thousands of subjects may share a schema: the topic's own count, and one of each context.
             let mut contexts = BTreeSet::new();
             let side = Side { origin: None, ..side };
@@ -276,12 +277,11 @@ impl<'a> Masker<'a> {
     pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
         let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
         let index = self.values.position(&frame, header.unwrap_or(data));
-        // `own` has the plans under the topic's subjects, or the reason why there are none.
-        let mut plans = match &self.values.meanings[index].own {
+        let mut plans = match &self.values.meanings[index].own_plans {
             Ok(plans) => plans.as_slice(),
             Err(unusable) => {
                 // Note whether a newer state of the registry might have the id.
-                self.has_missed |= self.values.meanings[index].is_missed;
+                self.has_missed |= self.values.meanings[index].may_be_in_newer_state;
                 return match unusable.clone() {
                     Unusable::Never(why) => self.empty(&why),
                     Unusable::NotYet(why) => self.withhold(why),
@@ -293,7 +293,9 @@ impl<'a> Masker<'a> {
         // tried.
         let start = out.len();
         let mut result = Err(AMBIGUOUS);
-        while let (Err(_), [plan, others @ ..]) = (result, plans) {
+        while result.is_err()
+            && let [plan, others @ ..] = plans
+        {
             result = plan.mask(&frame, data, &mut self.runner.scratch, out);
             plans = others;
         }
@@ -344,7 +346,7 @@ impl<'a> Masker<'a> {
         data: &[u8],
         served: &[u8],
     ) -> bool {
-        let Some(first) = frame(Some(earlier), data) else { return false };
+        let Some(earlier_frame) = frame(Some(earlier), data) else { return false };
         if earlier == last {
             return false;
         }
@@ -355,11 +357,12 @@ impl<'a> Masker<'a> {
             |frame: Frame<'_>| frame.payload(Format::Protobuf).ok().map(|(indexes, _)| indexes);
         let may_differ = |plan: &&Arc<Plan>| {
             plan.format() == Format::Avro
-                || message_indexes(first) != frame(Some(last), data).and_then(message_indexes)
+                || message_indexes(earlier_frame)
+                    != frame(Some(last), data).and_then(message_indexes)
         };
-        let meaning = self.values.get(&first, earlier);
-        let mut plans = meaning.own.iter().flatten().filter(may_differ);
-        let conflicts = plans.any(|plan| self.runner.conflicts(plan, &first, data, served));
+        let meaning = self.values.get(&earlier_frame, earlier);
+        let mut plans = meaning.own_plans.iter().flatten().filter(may_differ);
+        let conflicts = plans.any(|plan| self.runner.conflicts(plan, &earlier_frame, data, served));
         if conflicts {
             // This call only notes the reason in `problem`. The caller empties the value.
             self.empty(AMBIGUOUS);
@@ -400,8 +403,11 @@ impl<'a> Masker<'a> {
         let expects_schema = || header.is_some() || side.has_own_subject();
         if side.holders(&frame).is_empty() {
             let id_max = side.state.highest_id(names::DEFAULT).saturating_add(NEW_IDS_MAX);
-            let is_near = matches!(frame.id, SchemaId::Id(id) if (1..=id_max).contains(&id));
-            if header.is_none() && (data.len() == 8 || (!is_near && !expects_schema())) {
+            let is_near_known_ids =
+                matches!(frame.id, SchemaId::Id(id) if (1..=id_max).contains(&id));
+            let is_id_by_chance = header.is_none()
+                && (data.len() == size_of::<i64>() || (!is_near_known_ids && !expects_schema()));
+            if is_id_by_chance {
                 return self.is_key_subject_tagged();
             }
             // Note that a newer state of the registry might have the id.
@@ -413,8 +419,8 @@ impl<'a> Masker<'a> {
         // sync always ends, so during the sync it is enough that the key looks as if it had an id.
         let is_syncing = side.origin.is_some_and(|origin| origin.progress == Progress::Syncing);
         // Whether the id is registered under this topic's subjects.
-        let is_own_id = meaning.foreign.is_none();
-        if let Err(Unusable::NotYet(why)) = &meaning.own
+        let is_own_id = meaning.foreign_plans.is_none();
+        if let Err(Unusable::NotYet(why)) = &meaning.own_plans
             && (is_own_id || (side.holders(&frame).is_empty() && (is_syncing || expects_schema())))
         {
             self.withhold(why.clone());
@@ -424,13 +430,17 @@ impl<'a> Masker<'a> {
             return true;
         }
 
-        // `verdict` is `None` if the key fits no plan. If it certainly has a schema, it is then
+        // `verdict` is `None` if the key fits no plan. A key that certainly has a schema is then
         // hidden if any version related to that schema (its family) may hide anything.
-        let is_certain = is_own_id || header.is_some();
-        let verdict =
-            self.runner.key_has_hidden(meaning.plans(side, &frame), header, data, is_certain);
+        let surely_has_schema = is_own_id || header.is_some();
+        let verdict = self.runner.key_has_hidden(
+            meaning.plans(side, &frame),
+            header,
+            data,
+            surely_has_schema,
+        );
         let has_hidden = verdict.unwrap_or_else(|| {
-            is_certain
+            surely_has_schema
                 && side
                     .holders(&frame)
                     .iter()
@@ -459,8 +469,8 @@ impl<'a> Masker<'a> {
         }
 
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
-        self.has_missed |= meaning.is_missed;
-        let Ok([plan]) = meaning.own.as_deref() else { return false };
+        self.has_missed |= meaning.may_be_in_newer_state;
+        let Ok([plan]) = meaning.own_plans.as_deref() else { return false };
         let Ok(outcome) = plan.mask(&frame, data, &mut self.runner.scratch, out) else {
             return false;
         };
@@ -474,7 +484,7 @@ impl<'a> Masker<'a> {
     pub fn earlier_key_is_hidden(&mut self, header: &[u8], data: &[u8]) -> bool {
         let Some(frame) = frame(Some(header), data) else { return false };
         let meaning = self.keys.get(&frame, header);
-        let plans = meaning.own.as_deref().unwrap_or_default();
+        let plans = meaning.own_plans.as_deref().unwrap_or_default();
         self.runner.key_has_hidden(plans, Some(header), data, true) == Some(true)
     }
 

@@ -220,7 +220,7 @@ impl Family {
 
     /// The name of a subject in a [`Source`]. The record's own subjects all get the empty name, so
     /// that they count as versions of one subject.
-    fn label<'a>(&self, subject: &'a str) -> &'a str {
+    fn source_subject<'a>(&self, subject: &'a str) -> &'a str {
         if self.key.subjects.iter().any(|name| name == subject) { "" } else { subject }
     }
 
@@ -229,8 +229,9 @@ impl Family {
         let format = Format::from_name(&content.kind).ok_or("its schema type is not known")?;
         let (references, subjects) =
             stored_references(Scope::whole(state), version).map_err(|fault| fault.message)?;
-        let reference_subjects = subjects.into_iter().map(|subject| self.label(subject)).collect();
-        let subject = self.label(&version.subject);
+        let reference_subjects =
+            subjects.into_iter().map(|subject| self.source_subject(subject)).collect();
+        let subject = self.source_subject(&version.subject);
         Ok(Source { format, text: &content.text, subject, references, reference_subjects })
     }
 
@@ -267,12 +268,12 @@ impl Family {
         let mut reference_count = 0;
         for version in members {
             // Besides the tags in its text, a version's metadata can give tags to fields by their
-            // paths. `label` gives all subjects of the records themselves the empty name, so that
-            // they count as versions of one subject.
+            // paths. `source_subject` gives all subjects of the records themselves the empty name,
+            // so that they count as versions of one subject.
             for (path, tags) in version.content.metadata.iter().flat_map(|metadata| &metadata.tags)
             {
                 if tags.iter().any(|tag| hidden.has(tag)) {
-                    paths.push((self.label(&version.subject), path.as_str()));
+                    paths.push((self.source_subject(&version.subject), path.as_str()));
                 }
             }
 

@@ -126,8 +126,8 @@ impl<'a> Side<'a> {
     /// Returns `version`, followed by the versions that its id would mean to a producer of this
     /// topic who uses another context. A record has only the id, so it may be any of them.
     pub(super) fn meanings(&self, version: &'a Version) -> Vec<&'a Version> {
-        // `TOPIC-key` or `TOPIC-value`, and, if the strategy names subjects after records, the text
-        // that precedes the record's name.
+        // The topic's own subject is `TOPIC-key` or `TOPIC-value`. There is a prefix only if the
+        // strategy names subjects after records: it is the text before the record's name.
         let own_subject = self.own_subject();
         let prefix = self.prefix();
         let mut meanings = vec![version];
@@ -144,7 +144,8 @@ impl<'a> Side<'a> {
             // The other version counts if its subject has the same name, or is one that this topic
             // would use in that context. A subject named after a record counts only if it may hide
             // a field.
-            let is_rival = bare == names::split(&version.subject).1
+            let (_, version_bare) = names::split(&version.subject);
+            let is_rival = bare == version_bare
                 || match &prefix {
                     Some(prefix) => {
                         names_record(bare, prefix) && self.family(&[other]).may_hide(self.state)
@@ -182,19 +183,19 @@ impl<'a> Side<'a> {
 
         // A subject gets more tags from its namesake in the context for tags: in this registry's,
         // and in the one that was copied from a mirror's source.
-        let source_tags = format!("{}{}", self.context(), names::TAGS);
-        let mut added = Vec::new();
+        let source_tag_context = format!("{}{}", self.context(), names::TAGS);
+        let mut namesakes = Vec::new();
         for subject in &subjects {
             let (_, bare_name) = names::split(subject);
-            for tag_context in [names::TAGS, &source_tags] {
+            for tag_context in [names::TAGS, &source_tag_context] {
                 let namesake = names::join(tag_context, bare_name);
                 let with_deleted = true;
                 if self.state.has_subject(&namesake, with_deleted) {
-                    added.push(namesake);
+                    namesakes.push(namesake);
                 }
             }
         }
-        subjects.extend(added);
+        subjects.extend(namesakes);
 
         // The plans also depend on which tags get pseudonyms (keyed hashes in place of the values),
         // and on the topic's list of the fields that may be shown.
@@ -215,17 +216,17 @@ impl<'a> Side<'a> {
     pub(super) fn plans(&self, id: SchemaId, version: &'a Version) -> Plans {
         let meanings = self.meanings(version);
         let family = self.family(&meanings);
-        let is_number = matches!(id, SchemaId::Id(_));
+        let is_numeric_id = matches!(id, SchemaId::Id(_));
         // For a record from a mirror, the reader waits while this registry may lack its schema or
         // tags.
-        self.check_origin(is_number.then_some(version), &family).map_err(Unusable::NotYet)?;
+        self.check_origin(is_numeric_id.then_some(version), &family).map_err(Unusable::NotYet)?;
 
         let bytes_before = family.bytes();
         let content = &version.content;
         // A plan of Protobuf or JSON covers all versions of its family that have its format. An
         // Avro plan covers just one schema, and equal contents may refer to different schemas in
         // two contexts.
-        let differs = |other: &&&Version| {
+        let may_mask_differently = |other: &&&Version| {
             if content.kind == AVRO {
                 other.content != *content || !content.references.is_empty()
             } else {
@@ -233,10 +234,10 @@ impl<'a> Side<'a> {
             }
         };
         // A guid has only one meaning.
-        let others = if is_number { &meanings[1..] } else { &[] };
+        let others = if is_numeric_id { &meanings[1..] } else { &[] };
         let plans = [&version]
             .into_iter()
-            .chain(others.iter().filter(differs))
+            .chain(others.iter().filter(may_mask_differently))
             .map(|version| family.plan(self.state, version))
             .collect();
 
@@ -275,8 +276,8 @@ impl<'a> Side<'a> {
     ) -> Result<(), String> {
         let Some(Origin { cluster, .. }) = self.origin else { return Ok(()) };
         // The source may have assigned this id after the mirror last compared the two registries.
-        if let Some(version) =
-            version.filter(|version| self.is_uncompared(version.context(), version.id))
+        if let Some(version) = version
+            && self.is_uncompared(version.context(), version.id)
         {
             return Err(format!(
                 "the id {} has not been compared with the cluster {cluster}",

@@ -62,9 +62,9 @@ pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<Strin
     let mut relatives = BTreeSet::from([subject]);
     let mut to_visit = vec![subject];
     let mut searched_names = BTreeSet::new();
-    while let Some(next) = to_visit.pop() {
+    while let Some(current) = to_visit.pop() {
         // Subjects that share a Protobuf file share its id.
-        let versions = state.versions(next);
+        let versions = state.versions(current);
         let mut related: Vec<_> = versions
             .iter()
             .filter(|version| version.content.kind == "PROTOBUF")
@@ -72,14 +72,14 @@ pub(super) fn find(state: &State, subject: &str, prefix: &str) -> BTreeSet<Strin
             .map(|holder| &*holder.subject)
             .filter(|name| is_candidate(name))
             .collect();
-        related.extend(state.aliases().filter(|(_, to)| to == next).map(|(name, _)| name));
+        related.extend(state.aliases().filter(|(_, to)| to == current).map(|(name, _)| name));
 
         // Search once for each record name, since that looks at all subjects. Here `aliases` gives
         // the Avro aliases in a schema, not the aliases of subjects.
         let record_names = versions
             .iter()
             .flat_map(|version| aliases(version))
-            .chain([simple_name(next).to_owned()]);
+            .chain([simple_name(current).to_owned()]);
         for name in record_names {
             if !searched_names.insert(name.clone()) {
                 continue;

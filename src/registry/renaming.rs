@@ -53,14 +53,15 @@ impl State {
         // Contexts begin with a dot, so `.x` within `.eu` is `.eu.x`.
         let nested_context =
             |old: &str| format!("{context}{}", if old == DEFAULT { "" } else { old });
-        let moved = |subject: &str| {
+        let in_new_context = |subject: &str| {
             names::join(&nested_context(names::context_of(subject)), names::split(subject).1)
         };
 
-        // Choose what to copy. `copied` has the old and the new name of each subject. `shared` has
-        // the subjects that belong to no topic: they move into the context, but keep their names.
+        // Choose what to copy. `old_and_new_names` has the old and the new name of each subject.
+        // `shared` has the subjects that belong to no topic: they move into the context, but keep
+        // their names.
         let mut renamed = Self::default();
-        let mut copied = BTreeSet::new();
+        let mut old_and_new_names = BTreeSet::new();
         let mut shared = Vec::new();
         for name in self.subject_and_alias_names() {
             let Some(bare) = rename_topic_subject(name, topics) else {
@@ -79,7 +80,7 @@ impl State {
             if names::context_of(name) == DEFAULT {
                 renamed.insert_alias(bare, subject.clone());
             }
-            copied.insert((target, subject));
+            old_and_new_names.insert((target, subject));
         }
 
         // A subject can get more tags for masking from its namesake in the context `TAGS`. So copy
@@ -89,17 +90,17 @@ impl State {
         shared.extend(tag_subjects);
         // A reference keeps its name even if it is a topic's subject, which may be mirrored only later.
         for subject in self.with_references(shared) {
-            let new_name = moved(&subject);
-            copied.insert((subject, new_name));
+            let new_name = in_new_context(&subject);
+            old_and_new_names.insert((subject, new_name));
         }
 
         // Copy the versions, with their references pointing at the moved subjects.
-        for (from, to) in copied {
+        for (from, to) in old_and_new_names {
             for version in self.versions(&from) {
                 let mut content = Content::clone(&version.content);
                 // Most clients look a reference up without the context of the schema that has it.
                 for reference in &mut content.references {
-                    reference.subject = moved(&reference.subject_from(&from));
+                    reference.subject = in_new_context(&reference.subject_from(&from));
                 }
                 // The guid must stay, although the content that it is computed from has changed.
                 let stored_hash =

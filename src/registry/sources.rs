@@ -100,18 +100,17 @@ impl State {
     /// registry `other` lacks. Returns the request that stores this list in `other`, or `None` if
     /// `other` has the same list already.
     pub fn comparison_for(&self, other: &Self, cluster: &str) -> Option<Request> {
-        let referenced: BTreeSet<_> =
-            self.all()
-                .flat_map(|version| {
-                    version.content.references.iter().map(|reference| {
-                        (reference.subject_from(&version.subject), reference.version)
-                    })
-                })
-                .collect();
+        let mut referenced = BTreeSet::new();
+        for version in self.all() {
+            for reference in &version.content.references {
+                referenced.insert((reference.subject_from(&version.subject), reference.version));
+            }
+        }
 
         // A version with another id or guid under the same number counts as missing too.
         let lacks = |version: &Version| {
-            let theirs = other.version(&version.subject, version.number, true);
+            let with_deleted = true;
+            let theirs = other.version(&version.subject, version.number, with_deleted);
             theirs.is_none_or(|theirs| (theirs.id, theirs.guid) != (version.id, version.guid))
         };
         let missing = self.all().filter(|version| lacks(version)).map(|version| Missing {

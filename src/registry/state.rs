@@ -114,7 +114,8 @@ impl State {
         // the next number `seq`. The loser's record stays in the topic with a number that is
         // already taken, and is ignored. Only its key is noted, so that it can get a tombstone.
         let sequence = fields.get("seq").and_then(Value::as_i64);
-        if sequence.is_some() && sequence <= self.sequence && matches!(key, Key::Schema(..)) {
+        let is_sequence_taken = sequence.is_some() && sequence <= self.sequence;
+        if is_sequence_taken && matches!(key, Key::Schema(..)) {
             self.note_spelling(key, raw);
             return Ok(());
         }
@@ -132,7 +133,8 @@ impl State {
             Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_) | Key::Comparison(_)
         ) {
             self.bytes += weight;
-            self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
+            let replaced_weight = self.weights.insert(key.clone(), weight);
+            self.bytes -= replaced_weight.unwrap_or(0);
         }
         // Compaction compares the bytes of keys, and registries serialize one key in different
         // ways. Note this way, so that a deletion can write a tombstone for it.

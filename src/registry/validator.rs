@@ -149,10 +149,9 @@ impl<'a> Validator<'a> {
         };
 
         // The target of an alias names its own context. Any other subject is in this validator's.
-        let subject = match state.unaliased(subject.clone()) {
-            same if same == subject => names::join(self.context, &same),
-            other => other,
-        };
+        let target = state.unaliased(subject.clone());
+        let is_alias = target != subject;
+        let subject = if is_alias { target } else { names::join(self.context, &target) };
 
         if let Ok(index) = holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
             // An alias may lead into a context where the id means a different schema than the one
@@ -167,12 +166,12 @@ impl<'a> Validator<'a> {
 
         // The producer may have no right to the schema's name, or to the target of an alias, so the
         // message tells neither. `miss` also notes that a newer state might have the id.
-        let subject = match self.strategy {
+        let shown_subject = match self.strategy {
             Strategy::Topic => format!("{topic}-{side}"),
             Strategy::Record => "<record name>".to_owned(),
             Strategy::TopicRecord => format!("{topic}-<record name>"),
         };
-        Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
+        Err(self.miss(frame.id, format!("is not registered under the subject '{shown_subject}'")))
     }
 
     /// The full name of the record. For Protobuf it depends on the indexes behind the id, so `prefix` gets them.

@@ -75,16 +75,18 @@ impl<'a> TopicSchemas<'a> {
         // The look-up of ids is shared with masking, whose `Side` is the keys or the values of a
         // topic under one strategy. Nothing is masked here, so its cache of plans is a throwaway.
         let masks = &Masks::default();
-        let by_topic = self.side(masks, Strategy::Topic);
-        let version_by =
-            |strategy| Some((self.side(masks, strategy).version(frame).ok()?.1, strategy));
+        let topic_side = self.side(masks, Strategy::Topic);
+        let version_by = |strategy| {
+            let (_, version) = self.side(masks, strategy).version(frame).ok()?;
+            Some((version, strategy))
+        };
 
         // A missing schema may still arrive while a mirror or an import is under way.
         let may_come = self.origin.is_some_and(|origin| origin.progress != Progress::Stopped)
-            || self.state.mode_in_effect(&by_topic.own_subject()).imports();
+            || self.state.mode_in_effect(&topic_side.own_subject()).imports();
         let unusable = if may_come { Unusable::NotYet } else { Unusable::Never };
 
-        let (version, strategy) = match by_topic.version(frame) {
+        let (version, strategy) = match topic_side.version(frame) {
             Ok((_, version)) => (version, Strategy::Topic),
             Err((why, _)) => version_by(Strategy::TopicRecord)
                 .or_else(|| version_by(Strategy::Record))
@@ -93,16 +95,19 @@ impl<'a> TopicSchemas<'a> {
 
         // A record that a mirror has copied has its source's id, which must mean the same schema
         // here.
-        let by_number = matches!(frame.id, SchemaId::Id(_)).then_some(&**version);
-        by_topic.check_origin(by_number, &by_topic.family(&[version])).map_err(unusable)?;
+        let is_numeric_id = matches!(frame.id, SchemaId::Id(_));
+        let numbered_version = is_numeric_id.then_some(&**version);
+        topic_side
+            .check_origin(numbered_version, &topic_side.family(&[version]))
+            .map_err(unusable)?;
 
         // A guid is certain, but a numeric id is only a guess in two cases. It may mean another
         // schema in another context. Or it was found only under the record's name, a subject that
         // any topic may use, although this topic has another strategy.
         let has_rival =
-            by_topic.meanings(version).iter().any(|other| other.content != version.content);
+            topic_side.meanings(version).iter().any(|other| other.content != version.content);
         let is_unrelated = strategy == Strategy::Record && self.strategy != strategy;
-        let is_guess = by_number.is_some() && (has_rival || is_unrelated);
+        let is_guess = is_numeric_id && (has_rival || is_unrelated);
         Ok(self.parse(version, is_guess))
     }
 }

@@ -56,22 +56,23 @@ fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     let mut settings = call.state.own_settings(&owner).cloned().unwrap_or_default();
     let body = call.body()?;
     settings.change(&body)?;
-    if body.contains_key("alias")
-        && settings.text("alias").is_some()
-        && names::split(&owner).1.is_empty()
-    {
+    let (_, bare_subject) = names::split(&owner);
+    let sets_alias = body.contains_key("alias") && settings.text("alias").is_some();
+    if sets_alias && bare_subject.is_empty() {
         return Err(Fault::new(422, "Only a subject can have an alias"));
     }
 
-    // Refuse reserved names. `false` allows those that can have only settings, such as a context's.
-    names::check(&owner, false)?;
+    // Refuse reserved names. The owner need not be able to have schemas: it may be a context.
+    let has_schemas = false;
+    names::check(&owner, has_schemas)?;
     call.check_writable(&owner)?;
     // An alias redirects the subject's producers, and the validation of its topic, so it needs read permission on its
     // target.
     if let Some(alias) = settings.text("alias") {
         call.need(Need::Read, &names::within(names::context_of(&owner), alias))?;
     }
-    if settings.text("alias") != call.state.own_settings(&owner).and_then(|old| old.text("alias")) {
+    let old_alias = call.state.own_settings(&owner).and_then(|old| old.text("alias"));
+    if settings.text("alias") != old_alias {
         call.need_unmask(&owner)?;
     }
 
@@ -93,8 +94,9 @@ fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 /// Sets the owner's mode, or removes it if the body names none. Without `force=true`, import mode
 /// can begin only if the owner has no live versions.
 fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
-    // Refuse reserved names. `false` allows those that can have only settings, such as a context's.
-    names::check(&owner, false)?;
+    // Refuse reserved names. The owner need not be able to have schemas: it may be a context.
+    let has_schemas = false;
+    names::check(&owner, has_schemas)?;
     let body = call.body()?;
     // Refuse unknown fields: a misspelt `mode` would remove the mode.
     if let Some((name, _)) = body.iter().find(|(name, value)| *name != "mode" && !value.is_null()) {
@@ -126,7 +128,8 @@ fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
         for version in &present {
             call.need(Need::Delete, &version.subject)?;
         }
-        deleting::check_unreferenced(call, &present, true)?;
+        let is_permanent = true;
+        deleting::check_unreferenced(call, &present, is_permanent)?;
         deleting::erase(call, &present)?;
     }
 

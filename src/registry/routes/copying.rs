@@ -35,8 +35,9 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
 
     // A version's guid is normally a hash of its content, but its record may state another.
     // Consumers also find a schema by its guid, so a new version must not take the guid of another
-    // text. The `true` includes soft-deleted versions.
-    let stored = state.version(&version.subject, number, true);
+    // text.
+    let with_deleted = true;
+    let stored = state.version(&version.subject, number, with_deleted);
     let same_guid = state.with_guid(&version.guid).first();
     if same_guid.is_some_and(|other| other.content.text != version.content.text) && stored.is_none()
     {
@@ -146,7 +147,7 @@ impl State {
 pub(super) fn list(call: &Call<'_>) -> Value {
     // A subject in the context `TAGS` adds tags for masking to its namesake, and is visible to
     // those who may see that namesake.
-    let is_seen = |subject: &str| match names::split(subject) {
+    let is_visible = |subject: &str| match names::split(subject) {
         (names::TAGS, bare) => call.rights.sees(bare),
         _ => call.rights.sees(subject),
     };
@@ -154,18 +155,19 @@ pub(super) fn list(call: &Call<'_>) -> Value {
     let versions = call
         .state
         .subjects()
-        .filter(|(subject, _)| is_seen(subject))
+        .filter(|(subject, _)| is_visible(subject))
         .flat_map(|(_, versions)| versions)
         .map(|version| {
             (Key::Schema(version.subject.clone(), version.number), version_value(version))
         });
-    let aliases =
-        call.state.aliases().filter(|(name, to)| is_seen(name) && is_seen(to)).map(|(name, to)| {
+    let aliases = call.state.aliases().filter(|(name, to)| is_visible(name) && is_visible(to)).map(
+        |(name, to)| {
             // An alias is stored as a setting. Its target is given with its context, even the
             // default.
             let (context, bare) = names::split(&to);
             (Key::Config(name.to_owned()), json!({"alias": format!(":{context}:{bare}")}))
-        });
+        },
+    );
 
     versions
         .chain(aliases)
@@ -201,15 +203,17 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     let body = call.body()?;
     let subject = names::within(names::DEFAULT, &json::text(&body, "subject")?.unwrap_or_default());
     call.need(Need::Write, &subject)?;
-    names::check(&subject, true)?;
+    let has_schemas = true;
+    names::check(&subject, has_schemas)?;
     if let Some(alias) = json::text(&body, "alias")? {
         return store_alias(call, subject, &alias);
     }
 
     let subject: Arc<str> = subject.into();
     let number = records::required(&body, "version")?;
-    // The 0 is passed as the timestamp of the record, which is not written yet.
-    let version = records::read_version(&subject, number, &body, 0)?;
+    // The record is not written yet, so it has no timestamp.
+    let timestamp = 0;
+    let version = records::read_version(&subject, number, &body, timestamp)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
     }
@@ -222,7 +226,8 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     for reference in &version.content.references {
         let used = reference.subject_from(&subject);
         call.need(Need::Read, &used)?;
-        if !version.is_deleted && state.version(&used, reference.version, true).is_none() {
+        let with_deleted = true;
+        if !version.is_deleted && state.version(&used, reference.version, with_deleted).is_none() {
             return Err(Fault::invalid_schema(format!("its reference '{used}' is missing")));
         }
     }

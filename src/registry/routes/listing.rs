@@ -80,8 +80,8 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
             // `is_wanted` applies the parameters `deleted` and `deletedOnly`.
             let wanted: Vec<_> =
                 versions.iter().filter(|version| is_wanted(call, version.is_deleted)).collect();
-            let older = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
-            wanted.into_iter().skip(older)
+            let older_count = if is_latest_only { wanted.len().saturating_sub(1) } else { 0 };
+            wanted.into_iter().skip(older_count)
         })
         .filter(|version| {
             rule_type.is_none_or(|kind| {
@@ -90,7 +90,7 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
         });
 
     // Built as text: a JSON tree of all schemas would take many times the memory.
-    let mut shown = String::from("[");
+    let mut json_text = String::from("[");
     for (count, version) in call.target.page(matching, SCHEMAS_MAX)?.enumerate() {
         // This charges nothing, but fails if the request's work budget has run out.
         call.scope.spend(0)?;
@@ -99,17 +99,17 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
             entry["aliases"] = json!(names);
         }
         let entry = entry.to_string();
-        if shown.len() + entry.len() >= SCHEMAS_BYTES_MAX - 1 {
+        if json_text.len() + entry.len() >= SCHEMAS_BYTES_MAX - 1 {
             let why = format!("The answer is too large: ask with limit={}", count.max(1));
             return Err(Fault::new(422, why));
         }
         if count > 0 {
-            shown.push(',');
+            json_text.push(',');
         }
-        shown.push_str(&entry);
+        json_text.push_str(&entry);
     }
-    shown.push(']');
-    Ok(shown)
+    json_text.push(']');
+    Ok(json_text)
 }
 
 /// The newest version with this id in each subject.

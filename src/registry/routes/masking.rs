@@ -43,7 +43,7 @@ struct Report {
     /// For the current tag: its paths, those that match a field, and whether it hides any field.
     paths: BTreeSet<String>,
     used_paths: BTreeSet<String>,
-    is_used: bool,
+    tag_masks_something: bool,
     /// The last family, whose work is paid for.
     family: Option<Arc<Family>>,
     /// The listing of the current subject's previous version.
@@ -96,17 +96,20 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
     // Compare each topic's flaws in the state after the call with those before it.
     let mut after = call.state.clone();
     for record in &call.records {
-        after.apply(&record.key, record.value.as_deref(), 0).map_err(|why| Fault::new(500, why))?;
+        let timestamp = 0;
+        after
+            .apply(&record.key, record.value.as_deref(), timestamp)
+            .map_err(|why| Fault::new(500, why))?;
     }
     let is_affected = |other: &str| bare_names.contains(&names::split(other).1);
     for (topic, masks) in &topics {
-        // `hidden` lets the report use schemas that this user may not read, as it is not shown.
+        // The report is not shown, so its `hidden` scope may use schemas that the user cannot read.
         let flaws = |state| {
             Report::build(call, call.scope.hidden().with_state(state), topic, masks, &is_affected)
                 .map(|report| report.flaws)
         };
-        // The flaws that were there before do not count. Most versions have none, and skip this
-        // work.
+        // The flaws that were there before do not count. They are computed only if there are any
+        // flaws afterwards, which is rare.
         let mut added = flaws(&after)?;
         if !added.is_empty() {
             added = &added - &flaws(call.state)?;
@@ -194,7 +197,7 @@ impl Report {
                 unused_paths
                     .map(|path| format!("The path '{path}' of the tag {tag} masks nothing.")),
             );
-            if !report.is_used {
+            if !report.tag_masks_something {
                 report.problems.insert(format!("The tag {tag} masks nothing."));
             }
         }
@@ -237,17 +240,8 @@ impl Report {
             }
         }
 
-        // Could records with this version's id be masked if a mirror had copied them from a source
-        // cluster?
         let label = format!("Version {} of '{}'", version.number, version.subject);
-        for cluster in side.state.comparisons.keys() {
-            let side =
-                Side { origin: Some(Origin { cluster, progress: Progress::Complete }), ..side };
-            if let Err(why) = side.check_origin(Some(version), &family) {
-                self.problems
-                    .insert(format!("{label}: mirrored records are held back, because {why}."));
-            }
-        }
+        self.add_mirror_problems(side, version, &family, &label);
 
         let mut add_flaw = |why: String| {
             self.flaws.insert((version.subject.to_string(), format!("{label}: {why}.")))
@@ -264,7 +258,7 @@ impl Report {
             add_flaw(why);
         }
 
-        self.is_used |= !listing.tagged.is_empty();
+        self.tag_masks_something |= !listing.tagged.is_empty();
         self.used_paths.extend(listing.used_paths.iter().cloned());
         self.rows.push(json!({
             "part": side.name(),
@@ -282,6 +276,25 @@ impl Report {
             self.previous = Some(listing);
         }
         Ok(())
+    }
+
+    /// Adds a problem for each source cluster from which mirrored records with the id of `version`
+    /// could not be masked. `label` names the version in the text.
+    fn add_mirror_problems(
+        &mut self,
+        side: Side<'_>,
+        version: &Version,
+        family: &Family,
+        label: &str,
+    ) {
+        for cluster in side.state.comparisons.keys() {
+            let origin = Some(Origin { cluster, progress: Progress::Complete });
+            let mirrored_side = Side { origin, ..side };
+            if let Err(why) = mirrored_side.check_origin(Some(version), family) {
+                self.problems
+                    .insert(format!("{label}: mirrored records are held back, because {why}."));
+            }
+        }
     }
 }
 

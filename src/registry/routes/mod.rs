@@ -135,8 +135,9 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
     let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
     outcome.unwrap_or_else(|fault| {
         let answer = Answer::error(fault.code, &fault.message);
-        // A miss: something was not found, or a schema is invalid, which a missing reference can
-        // cause. A newer state may have it, so the caller can catch up and ask again.
+        // The codes 404xx say that something was not found, and 42201 that a schema is invalid,
+        // perhaps for a missing reference. A newer state may have what is missing, so the caller
+        // can catch up and ask again.
         let is_miss = matches!(fault.code, 40401..=40499 | 42201);
         Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
     })
@@ -366,23 +367,23 @@ impl Call<'_> {
         Ok(version.content.text.clone())
     }
 
-    /// Builds the JSON of a version for a response. `naming` lists which of the fields `subject`,
-    /// `version` and `id` it includes. The query may ask for another form of the text or the
-    /// references.
-    fn show(&self, version: &Version, naming: &[&str]) -> Result<Object, Fault> {
+    /// Builds the JSON of a version for a response. `id_fields` lists which of the fields
+    /// `subject`, `version` and `id` it includes. The query may ask for another form of the text or
+    /// the references.
+    fn show(&self, version: &Version, id_fields: &[&str]) -> Result<Object, Fault> {
         // Older clients refuse fields that they do not know, such as `guid` and `ts`.
-        let is_modern = self.request.takes_new_fields;
+        let takes_new_fields = self.request.takes_new_fields;
         let mut object = Object::new();
         let names = [
             ("subject", json!(&*version.subject)),
             ("version", json!(version.number)),
             ("id", json!(version.id)),
         ];
-        for (name, value) in names.into_iter().filter(|(name, _)| naming.contains(name)) {
+        for (name, value) in names.into_iter().filter(|(name, _)| id_fields.contains(name)) {
             json::put(&mut object, name, value);
         }
-        json::put(&mut object, "guid", json!(is_modern.then(|| show_guid(&version.guid))));
-        version.content.write(&mut object, is_modern);
+        json::put(&mut object, "guid", json!(takes_new_fields.then(|| show_guid(&version.guid))));
+        version.content.write(&mut object, takes_new_fields);
 
         if self.target.value("format").is_some() {
             // `write` has put in the stored text. Replace it by the form that was asked for.
@@ -396,7 +397,7 @@ impl Call<'_> {
             });
             json::put(&mut object, "references", qualified.collect());
         }
-        if is_modern && version.timestamp > 0 {
+        if takes_new_fields && version.timestamp > 0 {
             json::put(&mut object, "ts", json!(version.timestamp));
             json::put(&mut object, "deleted", json!(version.is_deleted));
         }
