@@ -67,24 +67,27 @@ impl Delta {
         match record {
             MetadataRecord::RegisterBroker(record) => self.register_broker(record),
             MetadataRecord::UnregisterBroker(record) => self.unregister_broker(record.broker_id),
-            MetadataRecord::Topic(record) => self.topic(record),
-            MetadataRecord::Partition(record) => self.partition(record)?,
-            MetadataRecord::Config(record) => self.config(record),
-            MetadataRecord::PartitionChange(record) => self.partition_change(record)?,
-            MetadataRecord::AccessControlEntry(record) => self.access_control_entry(record),
+            MetadataRecord::Topic(record) => self.replay_topic(record),
+            MetadataRecord::Partition(record) => self.replay_partition(record)?,
+            MetadataRecord::Config(record) => self.replay_config(record),
+            MetadataRecord::PartitionChange(record) => self.replay_partition_change(record)?,
+            MetadataRecord::AccessControlEntry(record) => self.replay_access_control_entry(record),
 
             MetadataRecord::FenceBroker(record) => {
-                self.broker(record.id, record.epoch, "FenceBrokerRecord")?.fenced = true;
+                self.broker_to_change(record.id, record.epoch, "FenceBrokerRecord")?.fenced = true;
             }
             MetadataRecord::UnfenceBroker(record) => {
-                self.broker(record.id, record.epoch, "UnfenceBrokerRecord")?.fenced = false;
+                self.broker_to_change(record.id, record.epoch, "UnfenceBrokerRecord")?.fenced =
+                    false;
             }
 
             MetadataRecord::RemoveTopic(record) => self.remove_topic(record.topic_id)?,
-            MetadataRecord::DelegationToken(record) => self.delegation_token(record),
-            MetadataRecord::UserScramCredential(record) => self.user_scram_credential(record),
-            MetadataRecord::FeatureLevel(record) => self.feature_level(record)?,
-            MetadataRecord::ClientQuota(record) => self.client_quota(record),
+            MetadataRecord::DelegationToken(record) => self.replay_delegation_token(record),
+            MetadataRecord::UserScramCredential(record) => {
+                self.replay_user_scram_credential(record)
+            }
+            MetadataRecord::FeatureLevel(record) => self.replay_feature_level(record)?,
+            MetadataRecord::ClientQuota(record) => self.replay_client_quota(record),
 
             MetadataRecord::ProducerIds(record) => {
                 self.image.next_producer_id = record.next_producer_id;
@@ -94,7 +97,7 @@ impl Delta {
                 self.remove_access_control_entry(record.id)?
             }
             MetadataRecord::BrokerRegistrationChange(record) => {
-                self.broker_registration_change(record)?
+                self.replay_broker_registration_change(record)?
             }
 
             MetadataRecord::RemoveUserScramCredential(record) => {
@@ -156,7 +159,7 @@ impl Delta {
 
     /// Returns the broker `id`, to be changed by a record of the type `record_name`, and notes the
     /// change. Fails unless the broker is registered in `epoch`.
-    fn broker(
+    fn broker_to_change(
         &mut self,
         id: NodeId,
         epoch: i64,
@@ -179,12 +182,12 @@ impl Delta {
 
     /// Applies the fields of the record that are set. In the two state fields, 1 sets the state and
     /// 0 means no change; −1 unfences the broker.
-    fn broker_registration_change(
+    fn replay_broker_registration_change(
         &mut self,
         record: &BrokerRegistrationChangeRecord,
     ) -> Result<(), Error> {
         let record_name = "BrokerRegistrationChangeRecord";
-        let broker = self.broker(record.broker_id, record.broker_epoch, record_name)?;
+        let broker = self.broker_to_change(record.broker_id, record.broker_epoch, record_name)?;
 
         match record.fenced {
             1 => broker.fenced = true,
@@ -237,7 +240,7 @@ impl Delta {
     }
 
     /// Adds a topic. It replaces a topic of the same name and another id, whose deletion record was lost in a snapshot.
-    fn topic(&mut self, record: &TopicRecord) {
+    fn replay_topic(&mut self, record: &TopicRecord) {
         if let Some(old) = self.image.topics.id(&record.name).filter(|&old| old != record.topic_id)
         {
             self.take_topic(old);
@@ -288,7 +291,7 @@ impl Delta {
     }
 
     /// Adds a partition to its topic, or replaces it.
-    fn partition(&mut self, record: &PartitionRecord) -> Result<(), Error> {
+    fn replay_partition(&mut self, record: &PartitionRecord) -> Result<(), Error> {
         let topic = self.topic_to_change(record.topic_id, "PartitionRecord")?;
         if record.partition_id < 0 {
             return Err(mismatch(format_args!(
@@ -312,11 +315,11 @@ impl Delta {
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
                 // The epoch of the last election that may have lost committed records. The record
-                // tells nothing of earlier elections, so assume that the last one has.
+                // does not tell, so assume the worst: that the latest election has lost some.
                 clean_since: CleanSince(record.leader_epoch),
-                // The last records that a leader has committed although other epochs lay between
-                // theirs and its own. This is Vltava's own state, so it travels in tagged fields,
-                // which Kafka ignores.
+                // Where the records end that a leader has inherited from earlier epochs and has
+                // committed. Elections by the best log need that. It is Vltava's own state, so it
+                // travels in tagged fields, which Kafka ignores.
                 inherited: Inherited::from_tags(&record.unknown_tags),
             },
         );
@@ -324,7 +327,7 @@ impl Delta {
         Ok(())
     }
 
-    fn partition_change(&mut self, record: &PartitionChangeRecord) -> Result<(), Error> {
+    fn replay_partition_change(&mut self, record: &PartitionChangeRecord) -> Result<(), Error> {
         let topic = self.topic_to_change(record.topic_id, "PartitionChangeRecord")?;
         let Some(partition) = topic.partitions.get_mut(record.partition_id) else {
             let name = &topic.name;
@@ -388,7 +391,7 @@ impl Delta {
         }
     }
 
-    fn config(&mut self, record: &ConfigRecord) {
+    fn replay_config(&mut self, record: &ConfigRecord) {
         if own_settings::is_copy(record) {
             self.set_copy_of_setting(&record.name, record.value.as_deref());
             return;
@@ -400,7 +403,7 @@ impl Delta {
     }
 
     /// Sets the level of a feature. Level 0 removes it.
-    fn feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), Error> {
+    fn replay_feature_level(&mut self, record: &FeatureLevelRecord) -> Result<(), Error> {
         let name = &record.name;
         let level = record.feature_level;
         if name == METADATA_VERSION {
@@ -423,7 +426,7 @@ impl Delta {
         Ok(())
     }
 
-    fn client_quota(&mut self, record: &ClientQuotaRecord) {
+    fn replay_client_quota(&mut self, record: &ClientQuotaRecord) {
         let entity: QuotaEntity = record
             .entity
             .iter()
@@ -437,7 +440,7 @@ impl Delta {
         self.changes.client_quotas.insert(entity);
     }
 
-    fn access_control_entry(&mut self, record: &AccessControlEntryRecord) {
+    fn replay_access_control_entry(&mut self, record: &AccessControlEntryRecord) {
         self.image.acls.insert(record.id, Acl::from(record));
         self.changes.acls.insert(record.id);
     }
@@ -452,7 +455,7 @@ impl Delta {
         Ok(())
     }
 
-    fn user_scram_credential(&mut self, record: &UserScramCredentialRecord) {
+    fn replay_user_scram_credential(&mut self, record: &UserScramCredentialRecord) {
         let credential = ScramCredential {
             salt: record.salt.clone(),
             stored_key: record.stored_key.clone(),
@@ -463,7 +466,7 @@ impl Delta {
         self.changes.scram.insert((record.mechanism, record.name.clone()));
     }
 
-    fn delegation_token(&mut self, record: &DelegationTokenRecord) {
+    fn replay_delegation_token(&mut self, record: &DelegationTokenRecord) {
         let token = DelegationToken {
             token_id: record.token_id.clone(),
             owner: record.owner.clone(),
@@ -492,10 +495,10 @@ pub fn merge(
     if let Some(replicas) = &record.replicas {
         partition.replicas.clone_from(replicas);
     }
-    let count = partition.replicas.len();
+    let replica_count = partition.replicas.len();
     match &record.directories {
-        Some(named) => partition.directories = directories(named, count)?,
-        None => partition.directories.resize(count, DIRECTORY_UNASSIGNED),
+        Some(named) => partition.directories = directories(named, replica_count)?,
+        None => partition.directories.resize(replica_count, DIRECTORY_UNASSIGNED),
     }
 
     let lists = [
@@ -516,8 +519,8 @@ pub fn merge(
         partition.leader = record.leader;
         partition.leader_epoch = partition.leader_epoch.wrapping_add(1);
     }
-    // −1 means no change.
-    if record.leader_recovery_state != -1 {
+    let changes_recovery_state = record.leader_recovery_state != -1;
+    if changes_recovery_state {
         partition.leader_recovery_state = recovery_state(record.leader_recovery_state)?;
     }
     // `inherited` is Vltava's own state, in tagged fields that Kafka ignores. A record without them

@@ -16,13 +16,13 @@ pub struct Loader {
     /// The records since the latest image; none without records.
     delta: Option<Box<Delta>>,
     /// A copy of the delta from before the open transaction, restored on an abort.
-    before: Option<Box<Delta>>,
+    delta_before_transaction: Option<Box<Delta>>,
 }
 
 impl Loader {
     /// A loader that continues from `image`.
     pub const fn new(image: Image) -> Self {
-        Self { image, delta: None, before: None }
+        Self { image, delta: None, delta_before_transaction: None }
     }
 
     /// The latest image that was returned.
@@ -33,7 +33,7 @@ impl Loader {
     /// Whether a transaction is open.
     #[cfg(test)]
     pub(crate) const fn is_in_transaction(&self) -> bool {
-        self.before.is_some()
+        self.delta_before_transaction.is_some()
     }
 
     /// Applies one committed record to the pending delta, or begins, ends or aborts a transaction.
@@ -42,21 +42,21 @@ impl Loader {
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), Error> {
         let delta = self.delta.get_or_insert_with(|| Box::new(Delta::new(&self.image)));
         match record {
-            MetadataRecord::BeginTransaction(_) if self.before.is_some() => {
+            MetadataRecord::BeginTransaction(_) if self.delta_before_transaction.is_some() => {
                 Err(mismatch("begins inside another transaction"))
             }
             MetadataRecord::BeginTransaction(_) => {
-                self.before = Some(delta.clone());
+                self.delta_before_transaction = Some(delta.clone());
                 Ok(())
             }
             // The transaction's records are in the delta already, so only the copy is dropped.
-            MetadataRecord::EndTransaction(_) => match self.before.take() {
+            MetadataRecord::EndTransaction(_) => match self.delta_before_transaction.take() {
                 Some(_) => Ok(()),
                 None => Err(mismatch("ends without having begun")),
             },
-            MetadataRecord::AbortTransaction(_) => match self.before.take() {
-                Some(before) => {
-                    *delta = before;
+            MetadataRecord::AbortTransaction(_) => match self.delta_before_transaction.take() {
+                Some(delta_before_transaction) => {
+                    *delta = delta_before_transaction;
                     Ok(())
                 }
                 None => Err(mismatch("is aborted without having begun")),
@@ -67,7 +67,7 @@ impl Loader {
 
     /// The image up to `provenance`, and its changes since the last one; none while a transaction is open.
     pub fn take(&mut self, provenance: Provenance) -> Option<(Image, Changes)> {
-        if self.before.is_some() {
+        if self.delta_before_transaction.is_some() {
             return None;
         }
         let changes = match self.delta.take() {

@@ -163,27 +163,27 @@ impl Racks {
         }
 
         // The leader is from the first rack, in this round's order, that has an unfenced broker.
-        let count = self.racks.len();
-        self.offset %= count;
-        let (leader_rack, leader) = (0..count)
-            .map(|step| (self.offset + step) % count)
+        let rack_count = self.racks.len();
+        self.offset %= rack_count;
+        let (leader_rack, leader) = (0..rack_count)
+            .map(|step| (self.offset + step) % rack_count)
             .find_map(|index| Some((index, self.racks.get_mut(index)?.unfenced.next(self.round)?)))
             .expect("each round sees every unfenced broker, and there is one");
 
         // The followers come from the racks in turn, one from each in a pass.
         let mut replicas = vec![leader];
-        let mut skip = Some(leader_rack);
+        let mut rack_to_skip = Some(leader_rack);
         let mut index = self.offset;
         while replicas.len() < factor {
             // The first pass over the racks skips the leader's rack, which has a replica already.
-            if skip == Some(index) {
-                skip = None;
+            if rack_to_skip == Some(index) {
+                rack_to_skip = None;
             } else if let Some(broker) =
                 self.racks.get_mut(index).and_then(|rack| rack.next(self.round))
             {
                 replicas.push(broker);
             }
-            index = (index + 1) % count;
+            index = (index + 1) % rack_count;
         }
 
         self.round += 1;

@@ -233,6 +233,7 @@ pub fn decode(
         } else if has_header {
             for_each_record(&batch, BATCH_UNPACKED_MAX, |_, record| visit(record))?;
         }
+        // The first batch must have brought the header.
         if !has_header {
             return Err(corrupt("it does not begin with a header"));
         }

@@ -72,7 +72,8 @@ impl SnapshotBackup {
         let mut db = self.db.lock();
         // Try to update the database in place. But if it is closed and has files in `blobs`, which
         // earlier releases have left behind, do not even open it: only a rebuild removes those.
-        if db.is_some() || !self.has_blobs() {
+        let must_rebuild = db.is_none() && self.has_blobs();
+        if !must_rebuild {
             let saved = self.with_database(&mut db, |db| {
                 parts.save(db)?;
                 db.size_on_disk()
@@ -284,11 +285,11 @@ impl Parts {
     fn load(db: &sled::Db) -> Result<Option<Self>, sled::Error> {
         let tree = db.open_tree("image")?;
         let Some(entry) = tree.get("id")? else { return Ok(None) };
-        let Some((format, id, pieces, crc)) = parse_entry(&entry) else { return Ok(None) };
+        let Some((format, id, piece_count, crc)) = parse_entry(&entry) else { return Ok(None) };
 
         let mut rest = Vec::new();
-        for piece in 0..pieces {
-            let Some(piece) = tree.get(piece_key(id.offset, piece))? else { return Ok(None) };
+        for index in 0..piece_count {
+            let Some(piece) = tree.get(piece_key(id.offset, index))? else { return Ok(None) };
             rest.extend_from_slice(&piece);
         }
 

@@ -394,8 +394,8 @@ impl Ability {
                 if let Some((topic, _)) = switches::fences(image).next() {
                     return Some(format!("topic '{}'", topic.name));
                 }
-                let switch =
-                    switches::moved(image).or_else(|| Some(switches::under_way(image)?.1))?;
+                let switch = switches::moved(image)
+                    .or_else(|| switches::under_way(image).map(|(_, switch)| switch))?;
                 Some(format!("the switch of the cluster mirror '{}'", switch.link))
             }
 
