@@ -248,11 +248,11 @@ impl Log {
         let mut batches = split(records);
         // In a diskless topic the log has small references, and the batches that they stand for are
         // in object storage. This is the size by which those batches exceed their references.
-        let mut referenced_bytes = 0;
+        let mut extra_diskless_bytes = 0;
         for batch in &mut batches {
             let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
             let header = *batch.header();
-            referenced_bytes += extra_referenced_bytes(&header, batch.bytes());
+            extra_diskless_bytes += extra_referenced_bytes(&header, batch.bytes());
             if header.last_offset_delta < 0 {
                 return Err(ErrorCode::InvalidRecord.into());
             }
@@ -281,7 +281,7 @@ impl Log {
         }
 
         // A reference to a diskless batch counts with the size of the batch that it stands for.
-        size.bytes = (size.bytes + overhead).saturating_add_signed(referenced_bytes);
+        size.bytes = (size.bytes + overhead).saturating_add_signed(extra_diskless_bytes);
         Ok(size)
     }
 
@@ -297,9 +297,9 @@ impl Log {
     ) -> Result<Appended, ApiError> {
         let uses_append_time = self.settings.log_append_time;
         // Taken out of the buffer so that `self` can be borrowed, and put back below for reuse.
-        let mut parsed = std::mem::take(&mut self.buffer.parsed);
+        let mut headers = std::mem::take(&mut self.buffer.parsed);
         let mut next_offset = self.buffer.next_offset;
-        for header in &mut parsed {
+        for header in &mut headers {
             header.base_offset = next_offset;
             header.partition_leader_epoch = leader_epoch;
             if uses_append_time {
@@ -309,14 +309,15 @@ impl Log {
             next_offset = header.next_offset();
         }
 
-        // Staged only after the batches have their offsets, because the producers' state includes offsets.
-        // An error is returned only after `parsed` is put back.
-        let duplicate = self.stage_all(append, &parsed);
+        // Check the batches against the producers' state, which needs the offsets just assigned.
+        // An error is returned further down, after `headers` is put back.
+        let duplicate_check = self.stage_all(append, &headers);
+        let are_all_new = matches!(duplicate_check, Ok(None));
         let base_offset = self.buffer.next_offset;
         let log_start_offset = self.log_start_offset();
-        if matches!(duplicate, Ok(None)) {
+        if are_all_new {
             let mut position = 0;
-            for header in &parsed {
+            for header in &headers {
                 self.buffer.push(header, &append.records, position, uses_append_time);
                 position += header.size_in_bytes();
             }
@@ -324,15 +325,15 @@ impl Log {
 
         // The producer is told the time of the append only if that time has replaced its own
         // timestamps (`message.timestamp.type=LogAppendTime`).
-        let append_time = match parsed.last() {
+        let append_time = match headers.last() {
             Some(last) if last.timestamp_type() == TimestampType::LogAppendTime => {
                 last.max_timestamp
             }
             _ => NO_TIMESTAMP,
         };
-        self.buffer.parsed = parsed;
+        self.buffer.parsed = headers;
 
-        Ok(match duplicate? {
+        Ok(match duplicate_check? {
             Some(original) => Appended {
                 base_offset: original.first_offset(),
                 last_offset: original.last_offset,

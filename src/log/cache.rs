@@ -164,7 +164,7 @@ impl Cache {
     }
 
     /// Registers that a segment keeps its newest records in memory.
-    pub(super) fn keeps_recent(&self, segment: &Arc<Segment>) {
+    pub(super) fn register_recent(&self, segment: &Arc<Segment>) {
         self.recent.lock().admit(
             segment,
             RECENT_BYTES,

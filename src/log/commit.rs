@@ -161,6 +161,7 @@ impl Log {
     /// Adds the batches that were just written at `position` to the indexes and to the producers'
     /// state, and publishes the segment's new size.
     fn publish_batches(&mut self, mut position: u64) -> Result<(), Error> {
+        // Taken out of the buffer for the loop, and put back after it.
         let batches = std::mem::take(&mut self.buffer.batches);
         let segment = self.active.segment.clone();
         let interval = u64::from(self.settings.index_interval_bytes);
@@ -186,8 +187,8 @@ impl Log {
         // Make the staged changes of the producers' state final. That yields the transactions that
         // these batches have completed, and each aborted one needs an entry in the `.txnindex`
         // file.
-        let completed = self.producers.keep();
-        for (txn, last_stable_offset) in &completed {
+        let completed_transactions = self.producers.keep();
+        for (txn, last_stable_offset) in &completed_transactions {
             let Some(aborted) = AbortedTxn::from_completed(txn, *last_stable_offset) else {
                 continue;
             };

@@ -80,8 +80,8 @@ impl Digest {
     /// A compacted log is read twice: the first pass (`is_mapping`) finds the last offset of each
     /// key, and the second pass sums up the records at those offsets.
     pub fn step(&mut self) -> Result<Answer, Error> {
-        // The first pass reads beyond `to`, because a record up to `stable` may replace the value
-        // of a key in the range.
+        // The first pass reads beyond the compared range, as far as `scope.stable`, because a later
+        // record may replace the value of a key in the range.
         let end = if self.is_mapping { self.scope.stable } else { self.scope.to };
         // Fetched anew in each step: a digest may take hours, and the files of replaced segments do
         // not stay that long.
@@ -166,13 +166,9 @@ impl Digest {
         // If these pages were not cached before, drop them from the page cache again, so that a
         // digest does not push out what consumers need.
         if was_uncached {
-            let from = first.position / PAGE_BYTES * PAGE_BYTES;
-            advise(
-                &*file,
-                from,
-                scanner.position().max(stop_position) + PAGE_BYTES,
-                Advice::DontNeed,
-            );
+            let pages_start = first.position / PAGE_BYTES * PAGE_BYTES;
+            let pages_end = scanner.position().max(stop_position) + PAGE_BYTES;
+            advise(&*file, pages_start, pages_end, Advice::DontNeed);
         }
         Ok(answer)
     }
@@ -186,8 +182,8 @@ impl Digest {
         let is_aborted = self.is_aborted(header);
 
         let Some(keys) = self.scope.keys else {
-            // Whole batches are compared. A reference counts with the crc of the batch that it
-            // stands for.
+            // The scope names no keys, so whole batches are compared. A reference counts with the
+            // crc of the batch that it stands for.
             let crc = reference.map_or(header.crc, |real| real.crc);
             let epoch = header.partition_leader_epoch;
             let fields = [header.last_offset(), epoch.into(), crc.into(), is_aborted.into()];
@@ -227,15 +223,22 @@ impl Digest {
             return true;
         }
 
+        // The first pass only notes the last offset of each key.
+        if self.is_mapping {
+            return match record.key {
+                Some(key) => self.latest.put(key, record.offset),
+                None => true,
+            };
+        }
+
         // A key whose last record is a tombstone counts as absent, because one replica may have
         // removed the tombstone already. Records without a key count only if the scope says so.
         let is_last_value = match record.key {
-            Some(key) if self.is_mapping => return self.latest.put(key, record.offset),
             Some(key) => {
                 record.value.is_some()
                     && self.latest.get(key).is_none_or(|latest| latest <= record.offset)
             }
-            None => keys.with_keyless && !self.is_mapping,
+            None => keys.with_keyless,
         };
         if is_last_value {
             let headers =

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use crate::data_keys::KeysTask;
 use crate::encryption::DataKey;
-use crate::segment::Place;
+use crate::segment::{Place, Segment};
 use crate::settings::LogSettings;
 use crate::view::PartitionView;
 use crate::{Log, names};
@@ -104,18 +104,19 @@ impl Log {
 
         let segments = self.view.segments();
         let newest = segments.iter().rfind(|segment| segment.size() > 0);
+        let is_after_last_key = |segment: &Segment| {
+            keys.base_offset.is_none_or(|last_key_base| last_key_base < segment.base_offset())
+        };
         // If plain records follow all encrypted ones, the encryption was switched off on purpose.
         if let Some(newest) = newest
-            && keys
-                .base_offset
-                .is_none_or(|last_encrypted_base| last_encrypted_base < newest.base_offset())
+            && is_after_last_key(newest)
             && newest.data_key_id()?.is_none()
         {
             return Ok(None);
         }
 
-        // The log has encrypted records or damaged keys. Writing plain records could expose
-        // secrets.
+        // The key file names no master key, although the log has records or the file is damaged.
+        // The log may be encrypted, so writing plain records could expose secrets.
         if keys.master.is_none() && (newest.is_some() || keys.has_damaged) {
             let text = format!(
                 "{} is encrypted, but neither encryption.key nor its data keys name a \
@@ -144,7 +145,7 @@ impl Log {
     }
 
     /// Whether the active segment's encryption differs from the topic's setting.
-    pub(super) fn is_encrypted_otherwise(&self) -> bool {
+    pub(super) fn has_outdated_encryption(&self) -> bool {
         match (self.master(), &self.active.encryption) {
             (None, Encryption::Plain) => false,
             (Some(master), Encryption::With(key)) => master != key.master(),
@@ -195,7 +196,7 @@ impl Log {
 
         // The segment's encryption may differ from the wanted one, but only an empty segment can
         // change its key.
-        if self.active.segment.size() == 0 && self.is_encrypted_otherwise() {
+        if self.active.segment.size() == 0 && self.has_outdated_encryption() {
             self.active.encryption = match wanted_master {
                 None => Encryption::Plain,
                 Some(master) => {

@@ -149,15 +149,15 @@ fn not_rewritten() -> Error {
 pub struct FlushTask {
     place: Arc<Place>,
     /// The `.log` files with unsynced records.
-    data: Vec<(Arc<Segment>, Arc<dyn File>)>,
+    record_files: Vec<(Arc<Segment>, Arc<dyn File>)>,
     /// Segments that were closed since the last sync. Their indexes are complete now, and are synced with the next
     /// records, even if their own records were synced before.
-    sealed: Vec<Arc<Segment>>,
+    closed_segments: Vec<Arc<Segment>>,
     /// The active segment. Its offset and time indexes are not synced: they are rebuilt if they are missing.
     active: Arc<Segment>,
     snapshots: Vec<PathBuf>,
     /// The names of other small files that were written since the last sync.
-    written: Vec<&'static str>,
+    small_file_names: Vec<&'static str>,
     /// The log's directory, if names in it have changed; and the one above, if the log's directory is new.
     dirs: Vec<PathBuf>,
     up_to: Offset,
@@ -192,11 +192,11 @@ impl FlushTask {
 
     /// Syncs the records, then the files that are derived from them, and last the directories.
     fn sync(&self) -> Result<(), Error> {
-        for (segment, file) in &self.data {
+        for (segment, file) in &self.record_files {
             segment.sync_records(&**file)?;
         }
 
-        for segment in &self.sealed {
+        for segment in &self.closed_segments {
             segment.sync_indexes()?;
         }
         // Of the active segment's indexes only that of aborted transactions is synced. The other
@@ -206,7 +206,7 @@ impl FlushTask {
         // The producers' snapshots, and the files of leader epochs and data keys if they have
         // changed.
         let dir = self.place.dir();
-        let small_files = self.written.iter().map(|name| dir.join(name));
+        let small_files = self.small_file_names.iter().map(|name| dir.join(name));
         for path in self.snapshots.iter().cloned().chain(small_files) {
             match self.place.files.open(&path) {
                 Ok(file) => file.fdatasync()?,
@@ -254,7 +254,7 @@ impl Log {
         let first = segments
             .partition_point(|segment| segment.base_offset() <= recovery_point)
             .saturating_sub(1);
-        let data = segments
+        let record_files = segments
             .iter()
             .skip(first)
             .filter(|segment| segment.base_offset() < up_to)
@@ -262,7 +262,8 @@ impl Log {
             .collect::<io::Result<Vec<_>>>()?;
 
         // The closed segments whose index files are unsynced.
-        let sealed = self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
+        let closed_segments =
+            self.unsynced.indexes.values().map(|(_, segment)| segment.clone()).collect();
 
         // The log's directory is synced if a file in it is new or renamed, and its parent if the
         // log's directory itself may be new.
@@ -281,25 +282,25 @@ impl Log {
             .keys()
             .map(|offset| dir.join(names::file(*offset, names::SNAPSHOT)))
             .collect();
-        let mut written = Vec::new();
+        let mut small_file_names = Vec::new();
         if self.unsynced.epochs.is_some() {
-            written.push(names::LEADER_EPOCHS);
+            small_file_names.push(names::LEADER_EPOCHS);
         }
         if self.unsynced.keys.is_some() && self.place.data_keys.in_use() {
-            written.push(names::ENCRYPTION_KEYS);
+            small_file_names.push(names::ENCRYPTION_KEYS);
         }
 
         Ok(FlushTask {
             place: self.place.clone(),
-            data,
-            sealed,
+            record_files,
+            closed_segments,
             active: self.active.segment.clone(),
             snapshots,
-            written,
+            small_file_names,
             dirs,
+            up_to,
             // The present values of three counters. When the task reports back, they tell whether
             // the log was changed or truncated meanwhile, or whether another sync has failed.
-            up_to,
             changes: self.unsynced.changes,
             truncations: self.truncations,
             failures: self.place.sync_failures.count(),

@@ -49,37 +49,35 @@ impl Log {
     ) -> Result<Option<Appended>, Error> {
         self.check_usable()?;
 
-        // Two notes for the replica that owns this log. `first_copy` is when, and under which
-        // leader epoch, an empty log began to copy. `followed_from` is the offset from which the
-        // batches come from the current leader, so that `Log::open_before_leader` can tell whether
-        // an open transaction is older than that.
+        // If the log is empty, note when it begins to copy, and under which leader epoch.
         if self.active.segment.size() == 0 && self.size() == 0 {
             self.first_copy = Some((leader_epoch_max, now));
         }
+        // If the leader is new, note from which offset on the batches come from it. By that,
+        // `Log::open_before_leader` tells whether an open transaction began under an earlier one.
         if self.followed_epoch != leader_epoch_max {
             self.followed_from = self.log_end_offset();
         }
 
         // The buffer's memory is borrowed from the thread for this call, so idle logs hold none.
         self.buffer.take_spare();
-        // If a batch is refused, the collected ones are dropped, except for those that a roll has written already.
-        // These are in the log, in order, and the leader continues after them.
-        let base_offset =
-            self.buffer_batches(records, leader_epoch_max, now).and_then(|base_offset| {
-                self.commit_buffer(now)?;
-                Ok(base_offset)
-            });
+        // If a batch is refused, the buffered batches are dropped. Those that a roll has written
+        // already stay in the log, and the leader continues after them.
+        let outcome = self.buffer_batches(records, leader_epoch_max, now).and_then(|base_offset| {
+            self.commit_buffer(now)?;
+            Ok(base_offset)
+        });
         let last_offset = self.buffer.next_offset - 1;
         self.buffer.recycle();
 
         // Staged batches are left over only after an error; drop them from the producers' state.
         self.producers.drop_staged();
-        if base_offset.is_err() {
+        if outcome.is_err() {
             // An epoch is stored before its first batch, which may now be missing.
             self.drop_unwritten_epochs();
         }
 
-        let Some(base_offset) = base_offset? else { return Ok(None) };
+        let Some(base_offset) = outcome? else { return Ok(None) };
         self.followed_epoch = leader_epoch_max;
         Ok(Some(Appended {
             base_offset,

@@ -109,9 +109,9 @@ impl IndexEntry for TimeEntry {
 #[derive(Debug)]
 struct State<E> {
     /// How many entries the file has; none before the file was read.
-    stored: Option<usize>,
+    stored_count: Option<usize>,
     /// Whether `entries` includes the entries of the file, or only those that are not written yet.
-    loaded: bool,
+    is_loaded: bool,
     /// The entries in memory, in order. Those that are not written yet come last.
     entries: Vec<E>,
     /// The newest entry. It is known whenever `stored` is, even if `entries` is empty.
@@ -119,7 +119,7 @@ struct State<E> {
     /// Whether the file has invalid bytes after its entries, which must be cut off.
     has_invalid_tail: bool,
     /// The file was changed since the index was opened.
-    written: bool,
+    was_written: bool,
 }
 
 /// An index, with the entries that are in memory. The caller gives the path of the file with each call.
@@ -130,24 +130,24 @@ impl<E: IndexEntry> Index<E> {
     /// The index of a new segment: no entries, and no file yet.
     pub(crate) fn empty() -> Self {
         Self(RwLock::new(State {
-            stored: Some(0),
-            loaded: true,
+            stored_count: Some(0),
+            is_loaded: true,
             entries: Vec::new(),
             last: None,
             has_invalid_tail: true,
-            written: false,
+            was_written: false,
         }))
     }
 
     /// An index whose file is read when it is needed.
     pub(crate) fn unloaded() -> Self {
         Self(RwLock::new(State {
-            stored: None,
-            loaded: false,
+            stored_count: None,
+            is_loaded: false,
             entries: Vec::new(),
             last: None,
             has_invalid_tail: false,
-            written: false,
+            was_written: false,
         }))
     }
 
@@ -159,7 +159,7 @@ impl<E: IndexEntry> Index<E> {
         path: impl FnOnce() -> PathBuf,
         search: impl FnOnce(&[E]) -> R,
     ) -> io::Result<(R, usize)> {
-        if let Some(state) = self.0.try_read_for(LOCK_WAIT_MAX).filter(|state| state.loaded) {
+        if let Some(state) = self.0.try_read_for(LOCK_WAIT_MAX).filter(|state| state.is_loaded) {
             return Ok((search(&state.entries), 0));
         }
 
@@ -190,7 +190,7 @@ impl<E: IndexEntry> Index<E> {
     /// them.
     pub(crate) fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
         let state = self.0.read();
-        if state.stored.is_some() {
+        if state.stored_count.is_some() {
             return Ok(state.last);
         }
         drop(state);
@@ -215,7 +215,7 @@ impl<E: IndexEntry> Index<E> {
     ) -> io::Result<()> {
         let mut state = self.0.write();
         // The file has never been read, so its last entry is not known yet.
-        if state.stored.is_none() {
+        if state.stored_count.is_none() {
             state.load(files, &path())?;
         }
         if state.last.is_some_and(|last| !entry.follows(last)) {
@@ -246,35 +246,35 @@ impl<E: IndexEntry> Index<E> {
     #[cfg(test)]
     pub(crate) fn is_stored(&self) -> bool {
         let state = self.0.read();
-        state.stored.is_none() || (state.pending().is_empty() && !state.has_invalid_tail)
+        state.stored_count.is_none() || (state.pending().is_empty() && !state.has_invalid_tail)
     }
 
     /// Whether the file was changed since the index was opened, and so may not be synced.
     pub(crate) fn is_written(&self) -> bool {
-        self.0.read().written
+        self.0.read().was_written
     }
 
     /// Frees the memory of the entries that are in the file, and returns the bytes freed. Unwritten entries stay in
     /// memory, and so does an index that is in use: its user may be waiting for another disk.
     pub(crate) fn unload(&self) -> usize {
         let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
-        if !state.loaded {
+        if !state.is_loaded {
             return 0;
         }
-        let Some(stored) = state.stored else { return 0 };
+        let Some(stored) = state.stored_count else { return 0 };
 
         let before = state.entries.capacity();
         state.entries.drain(..stored);
         state.entries.shrink_to_fit();
-        state.loaded = stored == 0;
+        state.is_loaded = stored == 0;
         before.saturating_sub(state.entries.capacity()) * size_of::<E>()
     }
 
     /// The number of entries; none before the file was read.
     pub(crate) fn len(&self) -> Option<usize> {
         let state = self.0.read();
-        let stored = state.stored?;
-        Some(if state.loaded { state.entries.len() } else { stored + state.entries.len() })
+        let stored = state.stored_count?;
+        Some(if state.is_loaded { state.entries.len() } else { stored + state.entries.len() })
     }
 
     /// Keeps the leading entries for which `keep` is true.
@@ -291,7 +291,7 @@ impl<E: IndexEntry> Index<E> {
             state.entries.truncate(kept);
             state.last = state.entries.last().copied();
             state.has_invalid_tail = true;
-            state.stored = state.stored.map(|stored| stored.min(kept));
+            state.stored_count = state.stored_count.map(|stored| stored.min(kept));
         }
         Ok(())
     }
@@ -299,8 +299,8 @@ impl<E: IndexEntry> Index<E> {
     /// Removes all entries.
     pub(crate) fn clear(&self) {
         let mut state = self.0.write();
-        state.stored = Some(0);
-        state.loaded = true;
+        state.stored_count = Some(0);
+        state.is_loaded = true;
         state.last = None;
         state.has_invalid_tail = true;
         state.entries = Vec::new();
@@ -315,14 +315,14 @@ impl<E: IndexEntry> Index<E> {
 impl<E: IndexEntry> State<E> {
     /// The entries that are not in the file yet.
     fn pending(&self) -> &[E] {
-        let stored = if self.loaded { self.stored.unwrap_or(0) } else { 0 };
+        let stored = if self.is_loaded { self.stored_count.unwrap_or(0) } else { 0 };
         self.entries.get(stored..).unwrap_or_default()
     }
 
     /// Reads the file's entries, up to the first invalid one, and puts them in front of the pending
     /// entries. Does nothing if they are in memory.
     fn load(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
-        if self.loaded {
+        if self.is_loaded {
             return Ok(());
         }
         let bytes = match files.read(path) {
@@ -332,7 +332,7 @@ impl<E: IndexEntry> State<E> {
         };
 
         // Entries beyond the known count are stale leftovers from when the index file was longer.
-        let limit = self.stored.unwrap_or(usize::MAX);
+        let limit = self.stored_count.unwrap_or(usize::MAX);
         let mut entries: Vec<E> = Vec::with_capacity(bytes.len() / E::SIZE);
         for chunk in bytes.chunks_exact(E::SIZE).take(limit) {
             match E::decode(chunk) {
@@ -345,19 +345,19 @@ impl<E: IndexEntry> State<E> {
         }
 
         self.has_invalid_tail |= bytes.len() != entries.len() * E::SIZE;
-        self.stored = Some(entries.len());
+        self.stored_count = Some(entries.len());
         // Until now `self.entries` had only the entries that are not written yet.
         entries.append(&mut self.entries);
         self.last = entries.last().copied();
         self.entries = entries;
-        self.loaded = true;
+        self.is_loaded = true;
         Ok(())
     }
 
     /// Appends the pending entries to the file, and cuts off its invalid tail. Does nothing if the
     /// file has never been read, because the index is then unchanged.
     fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
-        let Some(stored_count) = self.stored else { return Ok(()) };
+        let Some(stored_count) = self.stored_count else { return Ok(()) };
         let pending = self.pending();
         let count = pending.len();
         if count == 0 && !self.has_invalid_tail {
@@ -368,7 +368,7 @@ impl<E: IndexEntry> State<E> {
         for entry in pending {
             entry.encode(&mut bytes);
         }
-        self.written = true;
+        self.was_written = true;
         // If no entry is stored, the content of the file is invalid, and creating it again empties it.
         let file = if stored_count == 0 { files.create(path)? } else { files.open(path)? };
         let position = (stored_count * E::SIZE) as u64;
@@ -380,9 +380,9 @@ impl<E: IndexEntry> State<E> {
         }
 
         self.has_invalid_tail = false;
-        self.stored = Some(stored_count + count);
+        self.stored_count = Some(stored_count + count);
         // An index that is not loaded keeps only its unwritten entries in memory.
-        if !self.loaded {
+        if !self.is_loaded {
             self.entries.clear();
         }
         Ok(())

@@ -140,12 +140,12 @@ impl Segment {
             .filter(|bytes| snapshot::decode(bytes).is_ok());
         let mut replayed = match stored_snapshot {
             Some(_) => None,
-            None => Some(self.first_producers()?.unwrap_or_default()),
+            None => Some(self.producers_at_start()?.unwrap_or_default()),
         };
 
         let file = self.file()?;
         let size = self.size();
-        let mut indexing = self.check_whole(&*file, size, end, interval, replayed.as_mut())?;
+        let mut indexing = self.check_and_index(&*file, size, end, interval, replayed.as_mut())?;
         // Complete the time index, and the list of runs, whose last entry is the end of the
         // segment.
         indexing.add_newest();
@@ -198,7 +198,7 @@ impl Segment {
 
     /// Checks the batches in the first `size` bytes of `file`, whose offsets must be below `end`,
     /// and builds their indexes. Replays them into `producers`, if that is given.
-    fn check_whole(
+    fn check_and_index(
         &self,
         file: &dyn File,
         size: u64,

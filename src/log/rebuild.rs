@@ -50,11 +50,10 @@ pub(super) fn rebuild_producers(
                 // The node's clock may be wrong, and must not make producers expire. So the time
                 // counts only as far as the newest timestamp in the snapshot confirms it.
                 let newest = entries.iter().map(|(_, entry)| entry.last_timestamp).max();
-                let now = now.min(newest.unwrap_or(now));
+                let confirmed_now = now.min(newest.unwrap_or(now));
                 for (id, entry) in entries {
-                    if !is_expired(&entry, now, expiration_ms)
-                        || entry.last_offset() >= recent_start
-                    {
+                    let has_written_recently = entry.last_offset() >= recent_start;
+                    if !is_expired(&entry, confirmed_now, expiration_ms) || has_written_recently {
                         producers.load(id, entry);
                     }
                 }

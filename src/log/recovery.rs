@@ -220,7 +220,7 @@ struct Checked {
     /// The transactions that the valid batches abort.
     aborted: Vec<AbortedTxn>,
     /// The reason why the valid batches end before the file does.
-    bad: Option<String>,
+    damage: Option<String>,
 }
 
 impl Loading<'_> {
@@ -243,13 +243,15 @@ impl Loading<'_> {
 
         for segment in &unindexed {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
-            // Do the transaction index first: once the other indexes exist, nothing shows that it may be lost.
-            if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
-                // The scan for aborted transactions needs the producers at the segment's beginning.
-                // `suspect_aborted` asks for that scan, and `aborted` runs it and stores its result
-                // in the index file.
+            // Rebuild the transaction index first. Once the other indexes exist again, nothing
+            // shows that this one may have been lost with them.
+            let lacks_txn_index = self.place.files.len(&segment.path(names::TXN_INDEX)).is_err();
+            if lacks_txn_index {
+                // Once the index is distrusted, `aborted` scans the batches and stores the result
+                // in the index file. That scan needs the producers' snapshot at the segment's
+                // start.
                 self.restore_snapshot(segment.base_offset())?;
-                segment.suspect_aborted()?;
+                segment.distrust_txn_index()?;
                 segment.aborted()?;
             }
 
@@ -369,7 +371,7 @@ impl Loading<'_> {
         let may_cut = false;
         let checked =
             self.check(segment, position, offset, &mut producers, &mut epochs, may_cut)?;
-        if let Some(why) = checked.bad {
+        if let Some(why) = checked.damage {
             tracing::error!(path = %segment.path(names::LOG).display(), %why, "a closed segment is damaged");
             // Nothing is cut below the recovery point: readers that come to the damage get an error (`verify`).
             segment.set_size(size);
@@ -419,7 +421,7 @@ impl Loading<'_> {
             let checked = self.check(&segment, position, offset, producers, epochs, may_cut)?;
             // The check has found the aborted transactions from `offset` on. The first reader
             // compares the earlier entries of the index with the batches.
-            segment.suspect_aborted()?;
+            segment.distrust_txn_index()?;
             segment.replace_aborted(offset, &checked.aborted)?;
 
             self.rewrite_if_sync_may_have_failed(&segment, position)?;
@@ -434,13 +436,13 @@ impl Loading<'_> {
             self.was_compacted |= checked.has_skips && self.gap.is_none();
             // No checksum covers a batch's offset, so a skip in the last batch may be a flipped
             // bit. Only a following segment that continues these offsets rules that out.
-            let is_confirmed = checked.bad.is_none()
+            let is_confirmed = checked.damage.is_none()
                 && self.segments.get(index + 1).is_some_and(|next| next.base_offset() == offset);
             if !is_confirmed {
                 self.gap = self.gap.or(checked.last_skip);
             }
 
-            let Some(why) = checked.bad else {
+            let Some(why) = checked.damage else {
                 index += 1;
                 continue;
             };
@@ -580,6 +582,7 @@ impl Loading<'_> {
                 Err(ScanError::Io(error)) => {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
+                // A record of an old format looks like damage, but must not be cut off.
                 Err(_)
                     if may_cut
                         && old_format::is_record(&*file, scanner.position(), segment.size())? =>
@@ -631,7 +634,7 @@ impl Loading<'_> {
 
         segment.set_newest(newest);
         segment.set_size(end);
-        Ok(Checked { next_offset, has_skips, last_skip, aborted, bad: damage })
+        Ok(Checked { next_offset, has_skips, last_skip, aborted, damage })
     }
 
     /// Reads the next batch of the segment that begins at `base_offset`, and checks its offsets,
@@ -673,8 +676,8 @@ impl Loading<'_> {
     /// Applies the checkpointed log start offset. If the log ends below it, the log becomes empty,
     /// without producers. Creates a segment if none is left.
     ///
-    /// `recovered` is the log end offset and the producers, which are returned as they are
-    /// afterwards.
+    /// `recovered` has the log end offset and the producers. It is returned unchanged, unless the
+    /// log has become empty.
     fn apply_log_start(&mut self, mut recovered: Recovered) -> Result<Recovered, Error> {
         let (log_end_offset, _) = recovered;
         let start = self.options.log_start_offset;

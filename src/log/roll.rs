@@ -23,17 +23,16 @@ impl Log {
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
         // A diskless topic's log has small references to batches in object storage. For
-        // `segment.bytes` they count with the size of those batches. `elsewhere` is the number of
-        // bytes that this adds for the references in the buffer.
-        let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
-        let filled = self.settings.counted_size(&active.segment) + buffered;
+        // `segment.bytes` they count with the size of those batches.
+        let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.extra_diskless_bytes);
+        let segment_size = self.settings.counted_size(&active.segment) + buffered;
         let last_relative_offset = first_offset + size.offsets - 1 - active.segment.base_offset();
 
         if last_relative_offset > Offset::from(i32::MAX) {
             return true;
         }
-        if filled + size.bytes > u64::from(self.settings.segment_bytes) {
-            return filled > 0;
+        if segment_size + size.bytes > u64::from(self.settings.segment_bytes) {
+            return segment_size > 0;
         }
         // The stored size of the references has a limit too, because each of them may cost a
         // request to the object store when the segment is uploaded.
@@ -42,7 +41,7 @@ impl Log {
         {
             return true;
         }
-        if filled > 0 && self.is_encrypted_otherwise() {
+        if segment_size > 0 && self.has_outdated_encryption() {
             return true;
         }
 
@@ -61,7 +60,7 @@ impl Log {
             Some(first) if first >= 0 => size.max_timestamp.saturating_sub(first),
             _ => now.saturating_sub(active.created),
         };
-        filled > 0 && age_ms > self.settings.max_segment_ms().saturating_sub(active.jitter_ms)
+        segment_size > 0 && age_ms > self.settings.max_segment_ms().saturating_sub(active.jitter_ms)
     }
 
     /// Closes the active segment and begins another at the log's end, or at `base_offset` if that is higher. Does

@@ -64,7 +64,7 @@ pub struct Scanner<'a> {
     /// Nothing from this position on is read, because the writer may be appending there.
     end: u64,
     /// The lowest offset that the next batch may have.
-    expected: Offset,
+    next_offset_min: Offset,
     /// The bytes that one read takes, unless more are needed.
     window: usize,
     /// Bytes from this position on are read only when they are asked for.
@@ -74,9 +74,9 @@ pub struct Scanner<'a> {
     buffer: Vec<u8>,
     filled: usize,
     /// The position of the buffer in the file.
-    buffer_at: u64,
+    buffer_position: u64,
     /// Whether the buffer keeps all bytes of the walk.
-    keeps_all: bool,
+    keeps_all_bytes: bool,
     /// Pins the cached pages that the buffer is filled from, so that they can be sent afterwards.
     loan: Option<&'a mut dyn PinnedPages>,
 }
@@ -88,13 +88,13 @@ impl<'a> Scanner<'a> {
             file,
             position,
             end,
-            expected: first_offset,
+            next_offset_min: first_offset,
             window: HEADER_WINDOW,
             ahead_end: end,
             buffer: Vec::new(),
             filled: 0,
-            buffer_at: position,
-            keeps_all: false,
+            buffer_position: position,
+            keeps_all_bytes: false,
             loan: None,
         }
     }
@@ -111,7 +111,7 @@ impl<'a> Scanner<'a> {
 
     /// For a walk whose batches are needed afterwards: [`Scanner::into_buffer`] then begins with them.
     pub(crate) fn keeping_in(self, buffer: Vec<u8>, loan: Option<&'a mut dyn PinnedPages>) -> Self {
-        Self { buffer, loan, keeps_all: true, ..self }
+        Self { buffer, loan, keeps_all_bytes: true, ..self }
     }
 
     pub(crate) fn into_buffer(self) -> Vec<u8> {
@@ -144,12 +144,12 @@ impl<'a> Scanner<'a> {
         if header.last_offset_delta < 0 {
             return Err(ScanError::Backwards);
         }
-        if header.base_offset < self.expected {
+        if header.base_offset < self.next_offset_min {
             return Err(ScanError::Order(header.base_offset));
         }
 
         self.position = located.end();
-        self.expected = header.next_offset();
+        self.next_offset_min = header.next_offset();
         Ok(Some(located))
     }
 
@@ -164,15 +164,15 @@ impl<'a> Scanner<'a> {
     fn bytes(&mut self, position: u64, len: usize) -> Result<&[u8], ScanError> {
         // The index of `position` in the buffer, unless it lies before the buffer.
         let index =
-            position.checked_sub(self.buffer_at).and_then(|from| usize::try_from(from).ok());
+            position.checked_sub(self.buffer_position).and_then(|from| usize::try_from(from).ok());
         let (from, needed) = match index {
             Some(from) if from + len <= self.filled => return Ok(&self.buffer[from..from + len]),
-            // The caller wants all bytes of the walk afterwards (`keeps_all`), so the buffer keeps
-            // its content and is extended. The next header comes with the same read.
-            Some(from) if self.keeps_all => (from, len + BatchHeader::SIZE),
+            // The caller wants all bytes of the walk afterwards, so the buffer keeps its content
+            // and is extended. The next header comes with the same read.
+            Some(from) if self.keeps_all_bytes => (from, len + BatchHeader::SIZE),
             // The buffer starts anew at `position`.
             _ => {
-                self.buffer_at = position;
+                self.buffer_position = position;
                 self.filled = 0;
                 (0, len)
             }
@@ -180,15 +180,16 @@ impl<'a> Scanner<'a> {
 
         // Read a window, but not beyond the limit for reading ahead unless the bytes are needed,
         // and never beyond the scan's end.
-        let left = usize::try_from(self.end - position).unwrap_or(usize::MAX);
-        let ahead = usize::try_from(self.ahead_end.saturating_sub(position)).unwrap_or(usize::MAX);
-        let end = from + self.window.min(ahead).max(needed).min(left);
+        let bytes_to_end = usize::try_from(self.end - position).unwrap_or(usize::MAX);
+        let read_ahead_max =
+            usize::try_from(self.ahead_end.saturating_sub(position)).unwrap_or(usize::MAX);
+        let end = from + self.window.min(read_ahead_max).max(needed).min(bytes_to_end);
         if let Some(more) = end.checked_sub(self.buffer.len()) {
             self.buffer.reserve_exact(more);
             self.buffer.resize(end, 0);
         }
 
-        let read_position = self.buffer_at + self.filled as u64;
+        let read_position = self.buffer_position + self.filled as u64;
         // The caller may send these bytes straight from the page cache. Then pin their pages before
         // they are read, so that the very pages that were checked are sent.
         if let Some(loan) = &mut self.loan {

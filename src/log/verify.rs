@@ -165,10 +165,10 @@ impl Segment {
             match piece.map_err(|error| Error::io(self.path(names::LOG).display())(error))? {
                 (end, None) => from = end,
                 // Serve the batches before the damage; only a reader of the following records gets the error.
-                (end, Some(bad)) => {
+                (end, Some(damage)) => {
                     return match check.last_valid {
                         Some(valid_end) => Ok(Some(valid_end)),
-                        None => Err(self.corrupt(end, &bad)),
+                        None => Err(self.corrupt(end, &damage)),
                     };
                 }
             }
@@ -188,9 +188,9 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Checks the batches that begin in the `room` bytes from the position `from` on, and leaves
-    /// them in `buffer`. `loan` pins their pages in the page cache, so that they can be sent from
-    /// there.
+    /// Checks the batches that begin in the `piece_bytes` bytes from the position `from` on, and
+    /// leaves them in `buffer`. `loan` pins their pages in the page cache, so that they can be sent
+    /// from there.
     ///
     /// Returns the position after the valid batches, and the damage that follows them, if any.
     ///
@@ -199,14 +199,14 @@ impl Check<'_> {
     fn piece(
         &mut self,
         from: u64,
-        room: usize,
+        piece_bytes: usize,
         buffer: &mut Vec<u8>,
         loan: Option<&mut dyn PinnedPages>,
     ) -> io::Result<(u64, Option<ScanError>)> {
         // The scan may look at one header beyond `self.to`. A truncation lowers the size before it
         // publishes the new end, and cuts the file after that, so `self.to` may exceed the size.
         let size = self.segment.size().max(self.to);
-        let stop = self.to.min(from + room as u64);
+        let stop = self.to.min(from + piece_bytes as u64);
         let mut scanner = Scanner::batches(self.file, from, size, self.segment.base_offset())
             .stopping_at(stop)
             .keeping_in(std::mem::take(buffer), loan.map(|loan| loan as _));
@@ -215,7 +215,7 @@ impl Check<'_> {
         // `unconfirmed` until the next header is read.
         let mut end = from;
         let mut unconfirmed = None::<ValidEnd>;
-        let bad = loop {
+        let damage = loop {
             let next = scanner.next_header();
             let is_out_of_order = matches!(next, Err(ScanError::Order(_)));
             if let Some(confirmed) = unconfirmed.take()
@@ -233,17 +233,17 @@ impl Check<'_> {
                 Ok(Some(located)) => match self.batch(&mut scanner, &located) {
                     Ok(next) => unconfirmed = Some(next),
                     Err(ScanError::Io(error)) => return Err(error),
-                    Err(bad) => break Some(bad),
+                    Err(damage) => break Some(damage),
                 },
-                Err(bad) => break Some(bad),
+                Err(damage) => break Some(damage),
             }
         };
 
-        if bad.is_some() {
+        if damage.is_some() {
             self.segment.findings.is_suspect.store(true, Ordering::Release);
         }
         *buffer = scanner.into_buffer();
-        Ok((end, bad))
+        Ok((end, damage))
     }
 
     /// Checks the offsets, the length and the crc of one batch, and returns where it ends.

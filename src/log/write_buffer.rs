@@ -57,7 +57,7 @@ pub(super) struct WriteBuffer {
     /// The length of all batches.
     pub(super) bytes: u64,
     /// The number of bytes by which the real batches are larger than the references in the buffer.
-    pub(super) elsewhere: i64,
+    pub(super) extra_diskless_bytes: i64,
     /// The offset of the next batch.
     pub(super) next_offset: Offset,
     /// The size of the segment's larger index file. Buffered batches are only indexed after the write.
@@ -68,22 +68,22 @@ pub(super) struct WriteBuffer {
 
 impl WriteBuffer {
     /// Adds the batch at the byte `position` of `records`, with the offset and the leader epoch of
-    /// `header`. With `stamped` (for `LogAppendTime`) it also gets the header's timestamp, which
-    /// needs a new crc.
+    /// `header`. With `stamps_append_time` (for `LogAppendTime`) it also gets the header's
+    /// timestamp, which needs a new crc.
     pub(super) fn push(
         &mut self,
         header: &BatchHeader,
         records: &Bytes,
         position: usize,
-        stamped: bool,
+        stamps_append_time: bool,
     ) {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
         let body_start = position + BatchHeader::SIZE;
         let end = position + header.size_in_bytes();
         // In a diskless topic, count by how much the real batch exceeds this reference to it.
-        self.elsewhere += extra_referenced_bytes(header, &records[position..end]);
+        self.extra_diskless_bytes += extra_referenced_bytes(header, &records[position..end]);
         if self.encryption.is_some() {
-            return self.push_encrypted(*header, &records[body_start..end], stamped);
+            return self.push_encrypted(*header, &records[body_start..end], stamps_append_time);
         }
 
         // Copy the header, and the body unless it is large.
@@ -98,7 +98,7 @@ impl WriteBuffer {
             .copy_from_slice(&header.base_offset.to_be_bytes());
         self.copied[header_start + 12..header_start + 16]
             .copy_from_slice(&header.partition_leader_epoch.to_be_bytes());
-        if stamped {
+        if stamps_append_time {
             // The new crc covers the body too, and a large body is not in the copy.
             let rest = if is_large { &records[body_start..end] } else { &[] };
             stamp(header, &mut self.copied[header_start..], rest);
@@ -177,7 +177,7 @@ impl WriteBuffer {
         self.batches.clear();
         self.results.clear();
         self.bytes = 0;
-        self.elsewhere = 0;
+        self.extra_diskless_bytes = 0;
         self.encryption = None;
     }
 }

@@ -58,7 +58,7 @@ pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
     let mut output = Output::create(place, base, interval, master_key.as_ref())?;
     let first_position = 0;
     let mut unthrottled = |_| true;
-    let mut written =
+    let mut outcome =
         for_each_batch(first, first_position, &basis.damaged_at, &mut unthrottled, |batch| {
             let header = batch.header();
             // Transaction markers stay whole even before the log start. Other batches there keep
@@ -74,11 +74,11 @@ pub fn erase_deleted(basis: &Basis) -> Result<Option<Replacement>, Error> {
 
     // The new segment's transaction index lists the aborted transactions whose markers it has.
     for txn in aborted.into_iter().filter(|txn| txn.last_offset < end) {
-        written = written.and_then(|()| Ok(output.aborted(txn)?));
+        outcome = outcome.and_then(|()| Ok(output.aborted(txn)?));
     }
 
     // No `?` above: after any error the partial files must be removed.
-    if let Err(error) = written.and_then(|()| output.finish(modified)) {
+    if let Err(error) = outcome.and_then(|()| output.finish(modified)) {
         output.discard();
         return Err(error);
     }

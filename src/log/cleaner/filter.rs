@@ -20,7 +20,7 @@ pub(super) enum Kept {
     /// The batch is kept as it is.
     Whole,
     /// A rebuilt batch that replaces the original.
-    Other(Bytes),
+    Rebuilt(Bytes),
     /// The batch is dropped.
     Nothing,
 }
@@ -34,7 +34,7 @@ pub(super) struct Verdict {
     /// the end of a segment.
     pub(super) keep_header: bool,
     /// Whether the batch is the marker of a transaction with no records left, so its delete horizon starts now.
-    pub(super) idle_marker: bool,
+    pub(super) is_idle_marker: bool,
     /// Whether the batch's delete horizon has passed, so that its tombstones are removed.
     pub(super) expired: bool,
 }
@@ -42,7 +42,7 @@ pub(super) struct Verdict {
 impl Verdict {
     /// What is kept of a batch that loses all its records.
     fn without_records(self, header: &BatchHeader) -> Kept {
-        if self.keep_header { Kept::Other(empty_batch(header)) } else { Kept::Nothing }
+        if self.keep_header { Kept::Rebuilt(empty_batch(header)) } else { Kept::Nothing }
     }
 }
 
@@ -82,14 +82,14 @@ impl Rules<'_> {
         }
 
         // A transaction marker is never removed here, only through `verdict.discard`.
-        let keeps =
+        let survives =
             |record: &Record<'_>| header.is_control() || self.keeps(record, verdict.expired);
         let mut kept_count = 0;
         let mut record_count = 0;
         let mut has_tombstones = false;
         for_each_record(batch, |record| {
             record_count += 1;
-            if keeps(record) {
+            if survives(record) {
                 kept_count += 1;
                 has_tombstones |= record.value.is_none();
             }
@@ -103,7 +103,7 @@ impl Rules<'_> {
         // later ones keep that value. A marker gets its horizon once it is *idle*, which means that
         // no record of its transaction is left.
         let starts_horizon =
-            (has_tombstones || verdict.idle_marker) && !header.has_delete_horizon();
+            (has_tombstones || verdict.is_idle_marker) && !header.has_delete_horizon();
         if kept_count == record_count && !starts_horizon {
             return Ok(Kept::Whole);
         }
@@ -117,11 +117,11 @@ impl Rules<'_> {
             .delete_horizon(horizon)
             .last_offset(header.last_offset());
         for_each_record(batch, |record| {
-            if keeps(record) {
+            if survives(record) {
                 builder.append_record(record);
             }
             true
         })?;
-        Ok(Kept::Other(builder.build()))
+        Ok(Kept::Rebuilt(builder.build()))
     }
 }

@@ -32,15 +32,15 @@ pub(super) fn group(
     let mut time_index_bytes = 0;
 
     for (index, segment) in segments.iter().enumerate() {
-        let (more_offsets, more_times) = index_bytes(segment);
+        let (its_offset_index_bytes, its_time_index_bytes) = index_bytes(segment);
         // A segment's last offset is below the first one of the next segment.
         let last_offset = segments.get(index + 1).map_or(bounds.end, |next| next.base_offset()) - 1;
         let fits = groups.back().and_then(|group| group.first()).is_some_and(|first| {
             // The indexes store offsets in 32 bits, relative to the group's first offset, which
             // limits the range of a group. An empty segment has no offset that could exceed it.
             bytes + segment.size() <= bounds.segment_bytes
-                && offset_index_bytes + more_offsets <= bounds.index_bytes
-                && time_index_bytes + more_times <= bounds.index_bytes
+                && offset_index_bytes + its_offset_index_bytes <= bounds.index_bytes
+                && time_index_bytes + its_time_index_bytes <= bounds.index_bytes
                 && (segment.size() == 0
                     || last_offset - first.base_offset() <= Offset::from(i32::MAX))
         });
@@ -48,13 +48,13 @@ pub(super) fn group(
         if fits && let Some(group) = groups.back_mut() {
             group.push(segment.clone());
             bytes += segment.size();
-            offset_index_bytes += more_offsets;
-            time_index_bytes += more_times;
+            offset_index_bytes += its_offset_index_bytes;
+            time_index_bytes += its_time_index_bytes;
         } else {
             groups.push_back(vec![segment.clone()]);
             bytes = segment.size();
-            offset_index_bytes = more_offsets;
-            time_index_bytes = more_times;
+            offset_index_bytes = its_offset_index_bytes;
+            time_index_bytes = its_time_index_bytes;
         }
     }
     groups

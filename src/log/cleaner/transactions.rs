@@ -22,7 +22,7 @@ struct Aborting {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Control {
     /// Whether the marker can be dropped, because no records of its transaction are left.
-    pub(super) discard: bool,
+    pub(super) is_idle: bool,
     /// The aborted transaction that this marker ends, if readers still have to skip its records.
     pub(super) aborted: Option<AbortedTxn>,
 }
@@ -76,17 +76,17 @@ impl Transactions {
         match kind {
             Some(ControlType::Abort) => match self.aborting.remove(&header.producer_id) {
                 Some(aborting) if aborting.observed => {
-                    Control { discard: false, aborted: Some(aborting.txn) }
+                    Control { is_idle: false, aborted: Some(aborting.txn) }
                 }
-                _ => Control { discard: true, aborted: None },
+                _ => Control { is_idle: true, aborted: None },
             },
             Some(ControlType::Commit) => {
-                Control { discard: !self.committing.remove(&header.producer_id), aborted: None }
+                Control { is_idle: !self.committing.remove(&header.producer_id), aborted: None }
             }
             // A change of leader or the mark of a snapshot, in the metadata log. The cleaner keeps these.
             Some(_) => Control::default(),
             // An earlier compaction removed the control record, and kept the header for its producer.
-            None => Control { discard: true, aborted: None },
+            None => Control { is_idle: true, aborted: None },
         }
     }
 }

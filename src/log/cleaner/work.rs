@@ -107,9 +107,9 @@ impl Work {
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
 
-        // A segment without an index of aborted transactions may have none, or may have lost the
-        // file. Then aborted records would replace committed ones. So have the lookup below check
-        // the batches of such segments.
+        // A segment without a transaction index either has no aborted transactions, or has lost
+        // the file. After such a loss, aborted records would replace committed ones. So have
+        // `aborted_transactions` below scan the batches of the segments that lack the file.
         let segments = basis.view.segments();
         for segment in segments.iter().filter(|segment| segment.base_offset() < end) {
             segment.verify_missing_txn_index();
@@ -302,7 +302,7 @@ impl Work {
         // The caller may let the retention of tombstones begin later than now, by `delay_ms`.
         let delete_retention_ms = basis.settings.delete_retention_ms.saturating_add(*delay_ms);
         let rules = Rules { map, now: *now, delete_retention_ms };
-        let mut written = 0;
+        let mut written_bytes = 0;
         let group_end = if is_last {
             let end = segment
                 .read_next_offset()
@@ -317,12 +317,13 @@ impl Work {
             stats.read_bytes += batch.bytes().len() as u64;
 
             // Tombstones and markers may go once the batch's delete horizon has passed.
-            let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
-            if is_due {
+            let has_passed_horizon =
+                header.delete_horizon_ms().is_some_and(|horizon| horizon <= *now);
+            if has_passed_horizon {
                 stats.expired_batches += 1;
             }
-            // Even then they stay if the caller holds them, because a replica is out of sync.
-            let expired = is_due && !*holds_tombstones;
+            // Even then they stay while a replica is out of sync, and so may not have seen them.
+            let expired = has_passed_horizon && !*holds_tombstones;
             // Publish that tombstones or markers may be missing below this batch's end: a replica
             // that is further behind has not seen them. Tombstones beyond the offset map are not
             // removed.
@@ -336,12 +337,12 @@ impl Work {
             match rules.filter(batch, verdict)? {
                 Kept::Whole => {
                     output.push(header, batch.bytes())?;
-                    written += batch.bytes().len() as u64;
+                    written_bytes += batch.bytes().len() as u64;
                 }
-                Kept::Other(bytes) => {
+                Kept::Rebuilt(bytes) => {
                     let header = BatchHeader::parse(&bytes)?.unwrap_or(*header);
                     output.push(&header, &bytes)?;
-                    written += bytes.len() as u64;
+                    written_bytes += bytes.len() as u64;
                 }
                 Kept::Nothing => {}
             }
@@ -349,7 +350,7 @@ impl Work {
         })?;
 
         // The bytes that were read are throttled batch by batch, those written only here.
-        if pace(written) { Ok(()) } else { Err(stopped()) }
+        if pace(written_bytes) { Ok(()) } else { Err(stopped()) }
     }
 }
 
@@ -375,19 +376,19 @@ fn judge_batch(
 
     if !header.is_control() {
         let discard = transactions.is_aborted(header);
-        return Ok(Verdict { discard, keep_header, idle_marker: false, expired });
+        return Ok(Verdict { discard, keep_header, is_idle_marker: false, expired });
     }
 
     let control = transactions.control(header, control_type(batch)?);
     if let Some(aborted) = control.aborted {
         output.aborted(aborted).map_err(Error::from)?;
     }
-    // `control.discard` means that the marker's transaction has no records left. The marker itself
-    // stays until its delete horizon.
+    // A marker is idle once its transaction has no records left. Even then it stays until its
+    // delete horizon.
     Ok(Verdict {
-        discard: control.discard && expired,
+        discard: control.is_idle && expired,
         keep_header,
-        idle_marker: control.discard,
+        is_idle_marker: control.is_idle,
         expired,
     })
 }

@@ -106,7 +106,7 @@ struct Table {
     /// The length of the file in bytes.
     len: u64,
     /// Whether the file ends with a newline.
-    is_whole: bool,
+    ends_with_newline: bool,
     /// Counts changes to the lines of the key file.
     changes: u64,
     /// The cache of unwrapped data keys, by id.
@@ -115,8 +115,11 @@ struct Table {
 
 impl Table {
     fn parse(bytes: &[u8]) -> Self {
-        let mut table =
-            Self { len: bytes.len() as u64, is_whole: bytes.ends_with(b"\n"), ..Self::default() };
+        let mut table = Self {
+            len: bytes.len() as u64,
+            ends_with_newline: bytes.ends_with(b"\n"),
+            ..Self::default()
+        };
         for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             match std::str::from_utf8(line).ok().and_then(Line::parse) {
                 Some(line) => table.lines.push(line),
@@ -289,12 +292,12 @@ impl Place {
 
         // The key was wrapped with this context, so it cannot be unwrapped for another partition.
         let context = keys.context(line.base_offset, id);
-        let changes = keys.masters.changes();
+        let masters_version = keys.masters.changes();
         let opened = DataKey::open(&keys.masters, &line.master, id, &context, &line.wrapped);
         if opened.is_err() {
-            // Remembered so that `PartitionView::locked_by` can report the missing master key.
-            // `changes` counts the changes of the master keys, and tells which of them were tried.
-            *keys.locked.lock() = Some((changes, line.base_offset, line.master.clone()));
+            // Remember the missing master key, so that `PartitionView::locked_by` can report it.
+            // The version tells which set of master keys lacked it.
+            *keys.locked.lock() = Some((masters_version, line.base_offset, line.master.clone()));
         }
         let opened = Arc::new(opened.map_err(|error| match error {
             KeyError::Lost(why) => ApiError::new(ErrorCode::CorruptMessage, unreadable(&why)),
@@ -324,9 +327,9 @@ impl Place {
         // Only a compaction's key needs a claim to protect it from removal.
         let no_claim = Weak::new();
         let (key, line) = self.new_line(&table, base_offset, master, no_claim)?;
-        // A crash may have left the file without its last newline (`is_whole` is false). That torn
-        // line must not run into the new one.
-        let mut text = String::from(if table.is_whole || table.len == 0 { "" } else { "\n" });
+        // A crash may have torn the file's last line, which must not run into the new one.
+        let has_torn_line = table.len > 0 && !table.ends_with_newline;
+        let mut text = String::from(if has_torn_line { "\n" } else { "" });
         line.write(&mut text);
 
         let path = self.keys_path();
@@ -343,7 +346,7 @@ impl Place {
         drop(file);
 
         table.len += text.len() as u64;
-        table.is_whole = true;
+        table.ends_with_newline = true;
         Ok(self.add(&mut table, key, line))
     }
 
@@ -414,7 +417,7 @@ impl Place {
             if table.changes == changes {
                 self.files.rename(&temporary, &path).map_err(failed)?;
                 table.len = bytes.len() as u64;
-                table.is_whole = true;
+                table.ends_with_newline = true;
                 drop(table);
                 return self.files.fsync_dir(&self.dir()).map_err(failed);
             }

@@ -37,15 +37,15 @@ impl Table {
 
 impl KeysTask {
     /// Prepares the task for a log with these `segments`, or returns `None` if there is nothing to
-    /// do. `waiting` has the base offsets of deleted segments whose files await removal. `master`
-    /// is the topic's master key, or `None` if its encryption is off.
+    /// do. `awaiting_removal` has the base offsets of deleted segments whose files await removal.
+    /// `master` is the topic's master key, or `None` if its encryption is off.
     ///
     /// This only picks the *candidates*, the keys that may be unused. `run` reads their segments to
     /// find out.
     pub(crate) fn prepare(
         place: &Arc<Place>,
         segments: Arc<Vec<Arc<Segment>>>,
-        waiting: &BTreeSet<Offset>,
+        awaiting_removal: &BTreeSet<Offset>,
         master: Option<Arc<str>>,
     ) -> Result<Option<Self>, Error> {
         if !place.data_keys.in_use() {
@@ -61,7 +61,7 @@ impl KeysTask {
         for line in older_lines {
             // A running compaction writes with this key, or a deleted segment may still be read
             // with it.
-            if line.claim.strong_count() > 0 || waiting.contains(&line.base_offset) {
+            if line.claim.strong_count() > 0 || awaiting_removal.contains(&line.base_offset) {
                 continue;
             }
 

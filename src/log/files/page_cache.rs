@@ -110,20 +110,21 @@ pub(crate) fn read_ahead(
     let next_fetch_end = ahead_end.min(end + len as u64 + STEP_BYTES);
     let load_end = if calls_each_fetch { next_fetch_end } else { ahead_end };
 
-    // `None` if the system cannot load pages directly. One byte is then probed to learn whether the
-    // range is cached.
-    let loaded = file.load(position, load_end);
-    let is_old = loaded.unwrap_or_else(|| {
+    // `load` returns `None` if the system cannot load pages directly. One byte is then probed to
+    // learn whether the range is cached.
+    let was_uncached = file.load(position, load_end);
+    let can_load_directly = was_uncached.is_some();
+    let reads_old_records = was_uncached.unwrap_or_else(|| {
         file.read_cached_at(&mut [0], ahead_end)
             .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     });
 
     if let Some(file) = file.as_std()
-        && is_old
+        && reads_old_records
     {
         // Where the system cannot load the pages directly, hints must do. They are given in small
         // steps, because the kernel cuts a large hint at its own limit for read-ahead.
-        if loaded.is_none() {
+        if !can_load_directly {
             for from in (position..ahead_end).step_by(STEP_BYTES as usize) {
                 system().advise(file, from, NonZeroU64::new(STEP_BYTES), Advice::WillNeed);
             }
@@ -136,7 +137,7 @@ pub(crate) fn read_ahead(
             system().advise(file, from, Some(len), Advice::DontNeed);
         }
     }
-    is_old
+    reads_old_records
 }
 
 /// The position before which a reader of old records at `position` needs no more pages.

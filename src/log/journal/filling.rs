@@ -52,8 +52,9 @@ pub(super) fn fill(
     for Write { topic_id, position, bytes, is_after_tear } in writes {
         // The topic id must match, because a deleted topic of the same name had the same paths.
         let mut fits = *position <= len && belongs(*topic_id, log_topic_id);
-        // A deliberate bug, which the simulator must find, lets any bytes in the segment but zeros
-        // win over the journal. Only that bug reaches the comparison with `may_overwrite` set.
+        // Without `may_overwrite`, the entry fits only if the segment has the same bytes already.
+        // A deliberate bug, which the simulator must find, compares with `may_overwrite` too, and
+        // then overwrites nothing but zeros.
         if fits && (!may_overwrite || faults::is_planted("stale-bytes-beat-journal")) {
             let mut existing = vec![0; bytes.len()];
             let read = file.read_at(&mut existing, *position)?;
@@ -168,7 +169,7 @@ impl Mending {
         }
 
         // `is_alone` means that this is the partition's only replica.
-        let closes_holes = owner.is_alone
+        let may_close_holes = owner.is_alone
             && batches.iter().all(|(_, batch, _)| !batch.header().is_transactional());
         // `valid` is where the segment's valid batches end so far, as a position and as an offset.
         let trusted = ValidEnd { end: position, next_offset: offset };
@@ -191,14 +192,14 @@ impl Mending {
 
             // Only a hole that the journal's damage is large enough to have caused is closed.
             let hole_bytes = position - valid.end;
-            let moves = closes_holes && (1..=self.damaged_bytes).contains(&hole_bytes);
-            let target = if moves { valid.end } else { position };
+            let is_moved_up = may_close_holes && (1..=self.damaged_bytes).contains(&hole_bytes);
+            let target = if is_moved_up { valid.end } else { position };
             write(files, &path, &*file, batch.bytes(), target)?;
             valid = ValidEnd {
                 end: target + batch.bytes().len() as u64,
                 next_offset: batch.header().next_offset(),
             };
-            has_moved |= moves;
+            has_moved |= is_moved_up;
         }
 
         // Cut off what is left of the moved batches at their old positions.

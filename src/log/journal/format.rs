@@ -146,7 +146,8 @@ impl Header {
         }
 
         // Sort the pieces into intact and damaged ones, and classify the defects between them.
-        let last_frame = pieces.last().map_or(first, |(_, piece)| piece.frame);
+        // `before_tear` gets the number of entries that precede the tear.
+        let last_frame_start = pieces.last().map_or(first, |(_, piece)| piece.frame);
         let mut contents = Contents { end: position.min(file.len()), ..Contents::default() };
         let mut previous_end = first;
         for (start, piece) in pieces {
@@ -155,14 +156,16 @@ impl Header {
             // the tear.
             let defect_end = if piece.is_intact { start } else { start + piece.len };
             let defect = previous_end..defect_end;
-            contents.damaged_bytes += (defect.start..defect.end.min(last_frame)).len();
-            if !defect.is_empty() && defect.end > last_frame {
+            let damage = defect.start..defect.end.min(last_frame_start);
+            contents.damaged_bytes += damage.len();
+            let has_tear = !defect.is_empty() && defect.end > last_frame_start;
+            if has_tear {
                 contents.before_tear.get_or_insert(contents.entries.len());
             }
 
             if piece.is_intact {
                 contents.entries.extend(piece.entries);
-            } else if start < last_frame {
+            } else if start < last_frame_start {
                 contents.damaged.extend(piece.entries);
             }
             previous_end = start + piece.len;

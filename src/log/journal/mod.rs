@@ -115,7 +115,7 @@ struct State {
     /// The tasks that wait, by the number of their entry.
     waiting: BTreeMap<u64, Waker>,
     /// See [`GATHERING_COMMITS`].
-    gathering: u8,
+    gathering_commits_left: u8,
     /// Whether the last commit has failed.
     is_failing: bool,
     /// Whether a log has found the current file missing or three quarters full.
@@ -260,9 +260,9 @@ impl Journal {
             end_offset: end.offset,
             bytes,
         };
-        // A new run reserves the room for its release, so that a release never fails for lack of
-        // it.
-        let release_room = if last_run.is_some() { 0 } else { Entry::release(&run.name).room() };
+        // A new run reserves the room for its release, so that a release always fits into the file.
+        let is_new_run = last_run.is_none();
+        let release_room = if is_new_run { Entry::release(&run.name).room() } else { 0 };
         let used = state.used + entry.room() + release_room;
         // Ask for a renewal when the file is three quarters full, or does not exist yet (size 0).
         state.wants_renewal |= used > state.size / 4 * 3;
@@ -270,7 +270,7 @@ impl Journal {
             return None;
         }
 
-        if last_run.is_none() {
+        if is_new_run {
             state.runs.insert(run.path.clone(), run.clone());
         }
         state.used = used;
@@ -327,9 +327,12 @@ impl Journal {
             }
             // If several entries have come together, several logs are writing, and the next commits
             // wait a little for more.
-            let is_shared = state.added - state.committed > 1;
-            state.gathering =
-                if is_shared { GATHERING_COMMITS } else { state.gathering.saturating_sub(1) };
+            let has_several_writers = state.added - state.committed > 1;
+            state.gathering_commits_left = if has_several_writers {
+                GATHERING_COMMITS
+            } else {
+                state.gathering_commits_left.saturating_sub(1)
+            };
             state.committed = last_number;
             // The tasks whose entries were added during the sync wait for the next commit.
             still_waiting = state.waiting.split_off(&(last_number + 1));
@@ -415,7 +418,9 @@ impl Journal {
     /// Returns `None` if no log has asked for the journal, or if it is closed.
     fn create(&self) -> io::Result<Option<Half>> {
         let mut state = self.state.lock();
-        if !std::mem::take(&mut state.wants_renewal) || state.is_closed {
+        // A log asks for the first files in the same way as for a renewal.
+        let is_wanted = std::mem::take(&mut state.wants_renewal);
+        if !is_wanted || state.is_closed {
             return Ok(None);
         }
         drop(state);
@@ -456,7 +461,7 @@ impl Journal {
         let mut current = self.current.lock();
         // No entry may come between the last commit of a file and the switch. With a size of 0
         // nothing fits, so logs sync their own files for that moment.
-        let size = std::mem::take(&mut self.state.lock().size);
+        let size = std::mem::replace(&mut self.state.lock().size, 0);
         let committed = self.commit(&mut current);
         let mut state = self.state.lock();
         state.size = size;
@@ -464,8 +469,9 @@ impl Journal {
         // A failed commit is reported only now that the size is restored.
         committed?;
 
+        let has_entries = state.used > ENTRIES_AT as u64;
         if let Some(current) = current.as_mut()
-            && state.used > ENTRIES_AT as u64
+            && has_entries
         {
             std::mem::swap(current, other);
             let runs = std::mem::take(&mut state.runs);
@@ -543,7 +549,7 @@ impl Job {
             if let Err(error) = journal.commit(&mut journal.current.lock()) {
                 tracing::warn!(path = %journal.dir.display(), %error, "cannot write the journal; logs sync their own files until it works");
             }
-            if journal.state.lock().gathering > 0 {
+            if journal.state.lock().gathering_commits_left > 0 {
                 gather();
             }
             // The job ends under the lock, so an entry that it misses gets a new one.

@@ -45,11 +45,12 @@ impl Bounds {
     ///    records were cut from a log although they may have been committed, so it goes only if all
     ///    such folders together exceed `reserved_bytes` (`log.aside.reserved.bytes`).
     pub fn exceeded<'a>(&self, folders: &'a [Kept]) -> Vec<(&'a Kept, Share)> {
-        let (expired, mut undoable): (Vec<_>, Vec<_>) =
+        let (expired, unexpired): (Vec<_>, Vec<_>) =
             folders.iter().partition(|folder| self.has_expired(folder));
         let mut freed: u64 = expired.iter().map(|folder| folder.bytes).sum();
         let mut due = Vec::from_iter(expired.into_iter().map(|folder| (folder, Share::All)));
 
+        let mut undoable = unexpired;
         undoable.retain(|folder| folder.kind == Kind::Undo && folder.bytes > 0);
         // A folder whose note is unreadable can only go as a whole, so it goes last, and only if
         // the disk is full.
@@ -57,7 +58,8 @@ impl Bounds {
         undoable.sort_by_key(|folder| (folder.is_unreadable, folder.since));
         for oldest in undoable {
             if freed < self.lacking_bytes {
-                due.push((oldest, Share::Oldest(oldest.bytes.min(self.lacking_bytes - freed))));
+                let still_lacking = self.lacking_bytes - freed;
+                due.push((oldest, Share::Oldest(oldest.bytes.min(still_lacking))));
                 freed += oldest.bytes;
             }
         }

@@ -29,16 +29,16 @@ pub(super) fn make(
     let dir = place.dir();
     let unfinished = dir.join(UNFINISHED);
     let folder = kind.free_folder(files, &dir, now);
-    let syncs = kind != Kind::Tail;
-    let sync_dir = |dir: &Path| if syncs { files.fsync_dir(dir) } else { Ok(()) };
+    let is_durable = kind != Kind::Tail;
+    let sync_dir = |dir: &Path| if is_durable { files.fsync_dir(dir) } else { Ok(()) };
 
     let fill_and_rename = || {
         // An earlier attempt may have left the unfinished folder.
         remove_folder(files, &unfinished)?;
         files.create_dir(&unfinished)?;
-        fill(&unfinished, &|file| if syncs { file.fdatasync() } else { Ok(()) })?;
+        fill(&unfinished, &|file| if is_durable { file.fdatasync() } else { Ok(()) })?;
         if place.data_keys.in_use() {
-            let durability = if syncs { Durability::All } else { Durability::None };
+            let durability = if is_durable { Durability::All } else { Durability::None };
             copy_keys(files, &dir, &unfinished, durability)?;
         }
 

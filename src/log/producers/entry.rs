@@ -175,7 +175,7 @@ impl ProducerEntry {
     /// Whether the batch may leave out only sequence numbers that went to another topic of this name. A crash that has
     /// taken the first batches of a transaction looks the same, so the batch is refused. But the usual error would end
     /// librdkafka's producer, while `UNKNOWN_PRODUCER_ID` makes it abort, and go on in a new epoch.
-    pub(super) fn leaves_gap(&self, candidate: &Candidate<'_>) -> bool {
+    pub(super) fn has_gap_explained_by_undo(&self, candidate: &Candidate<'_>) -> bool {
         let header = candidate.header;
         self.may_leave_gap
             && candidate.gaps_until.is_some_and(|until| self.last_timestamp <= until)
@@ -187,7 +187,7 @@ impl ProducerEntry {
     /// transaction, and adds it. `header` has the batch's offsets already.
     ///
     /// `verification` is the pending check with the transaction coordinator, if there is one. With
-    /// `may_skip`, the batch's sequence number need not continue the last batch.
+    /// `accepts_any_sequence`, the batch's sequence number need not continue the last batch.
     ///
     /// # Errors
     /// `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER` or `INVALID_TXN_STATE`, but never
@@ -197,7 +197,7 @@ impl ProducerEntry {
         header: &BatchHeader,
         origin: Origin,
         verification: Option<&Verification>,
-        may_skip: bool,
+        accepts_any_sequence: bool,
     ) -> Result<(), ApiError> {
         if origin != Origin::Replication {
             // The transaction version only matters for markers.
@@ -208,7 +208,7 @@ impl ProducerEntry {
             // While a transaction is being verified, its first batch must not be overtaken by a
             // later one.
             self.check_verified_sequence(header, verification)?;
-            if !may_skip {
+            if !accepts_any_sequence {
                 self.check_sequence(header)?;
             }
         }

@@ -321,15 +321,17 @@ impl Producers {
         // The next sequence number is not known for an unknown producer, nor after a restore, so
         // any number is accepted. After a restore that does not hold for a batch that may overtake.
         let is_unknown = entry.epoch == NO_PRODUCER_EPOCH;
-        let may_skip = is_unknown || (predates_restore && !candidate.may_overtake);
+        let accepts_any_sequence = is_unknown || (predates_restore && !candidate.may_overtake);
         let verification = self.verifications.get(header.producer_id);
-        if let Err(error) = entry.append(header, candidate.origin, verification, may_skip) {
+        if let Err(error) =
+            entry.append(header, candidate.origin, verification, accepts_any_sequence)
+        {
             let is_out_of_order = error.code == ErrorCode::OutOfOrderSequenceNumber;
             if is_out_of_order && predates_restore {
                 // The producer must retry in order, as one that the log does not know.
                 return Err(ErrorCode::UnknownProducerId.into());
             }
-            if is_out_of_order && entry.leaves_gap(candidate) {
+            if is_out_of_order && entry.has_gap_explained_by_undo(candidate) {
                 // The missing batches may have gone to another topic of this name. The batch is
                 // still refused, since a crash that has lost them looks the same. But the usual
                 // error would end librdkafka's producer, while after `UNKNOWN_PRODUCER_ID` it
@@ -343,7 +345,7 @@ impl Producers {
 
         // An unknown producer may begin with any sequence number, but not ahead of an earlier batch
         // that was refused and may be sent again. `entry` is a copy, which an error discards.
-        if is_unknown && candidate.may_overtake && !self.is_first(header) {
+        if is_unknown && candidate.may_overtake && !self.has_no_missing_predecessor(header) {
             return Err(ErrorCode::UnknownProducerId.into());
         }
         Ok(())
@@ -366,7 +368,7 @@ impl Producers {
     }
 
     /// Whether no batch can be missing before this one of an unknown producer.
-    fn is_first(&self, header: &BatchHeader) -> bool {
+    fn has_no_missing_predecessor(&self, header: &BatchHeader) -> bool {
         header.base_sequence <= 0
             || self.expired.get(&header.producer_id)
                 == Some(&(header.producer_epoch, header.base_sequence - 1))

@@ -33,9 +33,9 @@ impl Segment {
         self.load_aborted()?;
         loop {
             let truncations = match self.aborted.checked() {
-                // `Err` is no failure: the entries are unchecked, and it has the count of
-                // truncations so far.
                 Ok(entries) => return Ok(entries),
+                // This is no failure: the entries are still unchecked. The count of truncations
+                // will tell whether the segment was cut during the scan.
                 Err(truncations) => truncations,
             };
 
@@ -58,7 +58,7 @@ impl Segment {
     }
 
     /// Makes the first reader check the batches even if there is no index file, because it may be lost.
-    pub(crate) fn suspect_aborted(&self) -> io::Result<()> {
+    pub(crate) fn distrust_txn_index(&self) -> io::Result<()> {
         let log = self.path(names::LOG);
         let path = self.path(names::TXN_INDEX);
         self.aborted.load(Some(&self.read_beside(&log, &path)?.unwrap_or_default()));
@@ -110,7 +110,7 @@ impl Segment {
     }
 
     /// The producers at the beginning of the segment; none if its snapshot is missing or damaged.
-    pub(crate) fn first_producers(&self) -> io::Result<Option<Producers>> {
+    pub(crate) fn producers_at_start(&self) -> io::Result<Option<Producers>> {
         let log = self.path(names::LOG);
         let path = log.with_file_name(names::file(self.base_offset, names::SNAPSHOT));
         let entries =
@@ -133,7 +133,7 @@ impl Segment {
     fn find_aborted(self: &Arc<Self>, checks_crcs: bool) -> io::Result<Evidence> {
         // A transaction may have begun in an earlier segment, which only the producers' snapshot
         // shows.
-        let producers = self.first_producers()?;
+        let producers = self.producers_at_start()?;
         let mut evidence = Evidence { knows_beginning: producers.is_some(), ..Evidence::default() };
         let mut producers = producers.unwrap_or_default();
 

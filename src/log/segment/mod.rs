@@ -359,8 +359,8 @@ impl Segment {
             if located.end() <= limit {
                 last = Some(located);
             }
-            // `Some` stops the walk.
-            (located.end() >= limit).then_some(())
+            let stops_walk = located.end() >= limit;
+            stops_walk.then_some(())
         })?;
 
         // The batch at an index entry may reach beyond `limit`. Then the wanted batch is before that entry.

@@ -55,12 +55,11 @@ impl Segment {
         hint: Option<OffsetEntry>,
         timestamp: Millis,
     ) -> Result<Option<Newest>, Error> {
-        let mut best: Option<LocatedBatch> = None;
+        let mut newest_batch: Option<LocatedBatch> = None;
         let walked = self.walk(file, hint, self.size(), |located| {
-            if located.header.max_timestamp
-                > best.map_or(timestamp, |best| best.header.max_timestamp)
-            {
-                best = Some(located);
+            let newest_so_far = newest_batch.map_or(timestamp, |batch| batch.header.max_timestamp);
+            if located.header.max_timestamp > newest_so_far {
+                newest_batch = Some(located);
             }
             // Walk on to the end.
             None::<()>
@@ -69,16 +68,17 @@ impl Segment {
         if let Err(error @ Error::Io(_)) = walked {
             return Err(error);
         }
-        let Some(best) = best else { return Ok(None) };
+        let Some(newest_batch) = newest_batch else { return Ok(None) };
 
         // Only the header was read, and a damaged timestamp must not count.
-        let mut scanner = Scanner::headers(file, best.position, best.end(), self.base_offset);
-        let is_valid = match scanner.batch(&best) {
+        let mut scanner =
+            Scanner::headers(file, newest_batch.position, newest_batch.end(), self.base_offset);
+        let is_valid = match scanner.batch(&newest_batch) {
             Err(ScanError::Io(error)) => return Err(error.into()),
             batch => batch.is_ok_and(|batch| batch.check_crc().is_ok()),
         };
-        let timestamp = best.header.max_timestamp;
-        let offset = best.header.last_offset();
+        let timestamp = newest_batch.header.max_timestamp;
+        let offset = newest_batch.header.last_offset();
         Ok(is_valid.then_some(Newest { timestamp, offset }))
     }
 

@@ -52,7 +52,7 @@ impl Segment {
 
         // Register the new copy with the node's cache, which limits how many segments have one.
         if is_new {
-            self.place.cache.keeps_recent(self);
+            self.place.cache.register_recent(self);
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Referred {
     /// The size of the batches counted so far, with references counted at their real size.
     bytes: u64,
     /// The shared objects that the batches counted so far refer to.
-    needs: ObjectSet,
+    objects: ObjectSet,
 }
 
 impl Segment {
@@ -30,7 +30,7 @@ impl Segment {
         let mut referred = self.referred.lock();
         let totals = referred.get_or_insert_default();
         // Errors are ignored here: readers report damaged batches.
-        let _ = self.sum_up(totals);
+        let _ = self.update_totals(totals);
         totals.bytes + self.size().saturating_sub(totals.position)
     }
 
@@ -38,8 +38,8 @@ impl Segment {
     pub fn add_needs(self: &Arc<Self>, needs: &mut ObjectSet) -> Result<(), Error> {
         let mut referred = self.referred.lock();
         let totals = referred.get_or_insert_default();
-        self.sum_up(totals)?;
-        needs.join(&totals.needs);
+        self.update_totals(totals)?;
+        needs.join(&totals.objects);
         Ok(())
     }
 
@@ -51,7 +51,7 @@ impl Segment {
     /// Brings `totals` up to date with the batches that were appended since the last call: adds
     /// their real sizes, and the objects that they refer to. After an error it covers the batches
     /// before that.
-    fn sum_up(self: &Arc<Self>, totals: &mut Referred) -> Result<(), Error> {
+    fn update_totals(self: &Arc<Self>, totals: &mut Referred) -> Result<(), Error> {
         let size = self.size();
         if totals.position == size {
             return Ok(());
@@ -72,7 +72,7 @@ impl Segment {
             match Reference::parse(&batch)? {
                 Some(reference) => {
                     totals.bytes += u64::from(reference.size);
-                    totals.needs.add(reference.object);
+                    totals.objects.add(reference.object);
                 }
                 None => totals.bytes += batch.bytes().len() as u64,
             }

@@ -99,13 +99,14 @@ impl DeletedPrefix {
         // offset before `kept_from` stands in for the last of them.
         let last_kept = segments.keys().next_back().copied().or(kept_from.map(|from| from - 1));
         let mut in_log = log_bases.into_iter().filter(|base| Some(*base) > last_kept).peekable();
-        // The deletion has reached the first of the log's own segments, or the log start if that is
-        // higher. `taken_to` is the end of what this act has deleted, be it still kept or not.
-        let reached = match in_log.peek() {
+        // Deletions have reached the log start. If segments were kept, they have also reached the
+        // first segment that is still in the log.
+        let deletion_reached = match in_log.peek() {
             Some(&next) if last_kept.is_some() => next.max(start),
             _ => start,
         };
-        let taken_to = note.end.min(reached);
+        // The end of the records that this act has deleted, whether they are still kept or not.
+        let taken_to = note.end.min(deletion_reached);
         segments.extend(in_log.map(|base| (base, dir.to_owned())));
 
         // A restored log must have no gap. Keep only the unbroken run of segments in which the

@@ -289,7 +289,7 @@ impl Log {
         let files = &*self.place.files;
         let dir = self.dir();
         let last_kept = base_offsets(files, &folder.path)?.pop();
-        let end = match &folder.note {
+        let act_end = match &folder.note {
             Some(note) if !keeps_all => note.end,
             _ => Offset::MAX,
         };
@@ -298,10 +298,11 @@ impl Log {
         let mut log_bases = BTreeSet::from_iter(to_link.iter().copied());
         log_bases.extend(self.view.segments().iter().map(|segment| segment.base_offset()));
 
-        // Skip the segments that were given up for room, or are linked already. Also skip those
-        // beyond the act's end, unless they may have the marker of a transaction of its records.
+        // Skip the segments that were given up because the disk needed room.
         to_link.retain(|base| Some(*base) >= folder.kept_from());
-        to_link.retain(|base| Some(*base) > last_kept && is_needed(files, &dir, *base, end));
+        // Skip the segments that are linked already. Also skip those beyond the act's end, unless
+        // they may have the marker that ends a transaction among the deleted records.
+        to_link.retain(|base| Some(*base) > last_kept && is_needed(files, &dir, *base, act_end));
         if to_link.is_empty() {
             return Ok(());
         }
@@ -321,9 +322,9 @@ impl Log {
     /// topic's retention or policy has changed, and that act has no folder yet, the folder is made
     /// first.
     ///
-    /// A deletion never fails because it cannot be undone. So an error is only logged, and the
-    /// directory is marked as lacking a note: at the time of that change, or at `request_time`, the
-    /// time of the DeleteRecords request if `keep` notes one.
+    /// A deletion must go on even if its records cannot be kept. So an error is only logged, and
+    /// the directory gets a sign that a note is missing. The sign has the time of the latest act.
+    /// `request_time` is the time of the DeleteRecords request, if `keep` handles one.
     fn with_undo_folders(
         &self,
         request_time: Option<Millis>,
@@ -350,8 +351,9 @@ impl Log {
         let Err(error) = outcome else { return };
 
         tracing::warn!(partition = %self.topic_partition, %error, "deleted records cannot be kept for undo");
-        if let Some(time) = request_time.max(settings.limits.as_ref().map(|(_, time)| *time)) {
-            missing::note_missing(files, &dir, time);
+        let limits_time = settings.limits.as_ref().map(|(_, time)| *time);
+        if let Some(latest_act_time) = request_time.max(limits_time) {
+            missing::note_missing(files, &dir, latest_act_time);
         }
         // The failure leaves a hole among the kept segments. In a folder of an early release the
         // hole would not show, and a restore would silently skip records, so such folders must go.

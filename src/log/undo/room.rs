@@ -55,8 +55,8 @@ impl LogManager {
         let earlier = folder_paths(files, &kept.path)?;
         let mut freed = 0;
         for folder in earlier {
-            // The 0 is the depth: the folder's own segments, without subfolders.
-            freed += self.size_of(&folder, 0);
+            let subfolder_depth = 0;
+            freed += self.size_of(&folder, subfolder_depth);
             note_folder_missing(files, &folder);
             remove(files, &folder)?;
         }
@@ -97,7 +97,8 @@ impl LogManager {
             }
         }
         // Update the folder's size in the node's list of kept folders.
-        self.list_kept(Kept { bytes: self.size_of(&kept.path, 1), ..kept.clone() });
+        let subfolder_depth = 1;
+        self.list_kept(Kept { bytes: self.size_of(&kept.path, subfolder_depth), ..kept.clone() });
         Ok(())
     }
 }

@@ -123,9 +123,11 @@ impl LogManager {
     ) -> Result<PathBuf, Error> {
         let files = &**self.files();
         let dir = self.path_of(log_dir, topic_partition)?;
-        // Write the note, with the log's checkpointed offsets, unless it exists already. It does if
-        // a crash has come between its write and the rename.
-        if whole_note(files, &dir)?.is_none_or(|(_, noted)| noted.topic_id != whole.topic_id) {
+        // Write the note, with the log's checkpointed offsets. The note exists already if a crash
+        // has come between its write and the rename below.
+        let has_note =
+            whole_note(files, &dir)?.is_some_and(|(_, noted)| noted.topic_id == whole.topic_id);
+        if !has_note {
             let LogOffsets { recovery_point, log_start_offset, high_watermark } =
                 self.offsets_at_rest(log_dir, topic_partition);
             let cause = Cause::Topic(Whole { recovery_point, high_watermark, ..whole });
@@ -230,7 +232,7 @@ impl LogManager {
         let is_complete = whole.is_complete && end >= note.end && log.gap().is_none();
         // Write a new note, with the offsets and the open transactions of the checked log.
         log.note_deletion(Whole { epoch, is_complete, ..whole }, note.since)?;
-        // The new note lacks the fact that the oldest segments were removed for room.
+        // If the oldest segments were removed for room, only the old note says so. Carry that over.
         if note.kept_from.is_some()
             && let Some(new) = read_note(files, &kept.path)?
         {
@@ -264,9 +266,10 @@ impl LogManager {
         let _undoing = self.dirs()[kept.log_dir].undoing.lock();
         let files = &**self.files();
         let Some((note, whole)) = whole_note(files, &kept.path)? else { return Ok(()) };
-        // `kept_from` is set if the oldest segments were given up. The leader's copy may then begin
-        // earlier than this one, and a follower never lowers its log start.
-        if note.kept_from.is_some() && !leads {
+        // The leader's copy may begin earlier than this one, and a follower never lowers its log
+        // start.
+        let has_lost_oldest_segments = note.kept_from.is_some();
+        if has_lost_oldest_segments && !leads {
             return Ok(());
         }
 
@@ -296,8 +299,9 @@ impl LogManager {
     /// fills `target` with the records that `source` has lost by its first deletion at or after the
     /// time `since`. Does nothing if none of them is kept. `topic_id` is the id of the new topic.
     ///
-    /// `source_dir` and `log_dir` are the indexes of their log directories. The source's `offsets`
-    /// are `None` while it is closed. If it deletes segments during the copy, the copy is repeated.
+    /// `source_dir` and `log_dir` are the indexes of the log directories of `source` and `target`.
+    /// `offsets` are the source's, or `None` while its log is closed. If the source deletes
+    /// segments during the copy, the copy is repeated.
     pub fn restore_deleted_prefix(
         &self,
         (source_dir, source, offsets): (usize, &TopicPartition, Option<LogOffsets>),
@@ -316,15 +320,15 @@ impl LogManager {
 
         for _ in 0..ATTEMPTS_MAX {
             remove(files, &staging)?;
-            let front = find_deleted_since(files, &dir, since, log_start)?;
-            if front.offsets.is_empty() {
+            let prefix = find_deleted_since(files, &dir, since, log_start)?;
+            if prefix.offsets.is_empty() {
                 return Ok(());
             }
 
             // Link or copy the segments into `staging`. If the source has changed meanwhile, begin
             // again, and ignore any error, which that change may have caused.
-            let gathered = gather(files, &front, &dir, &staging);
-            if find_deleted_since(files, &dir, since, log_start)?.segments != front.segments {
+            let gathered = gather(files, &prefix, &dir, &staging);
+            if find_deleted_since(files, &dir, since, log_start)?.segments != prefix.segments {
                 continue;
             }
             gathered?;
@@ -333,12 +337,12 @@ impl LogManager {
             // topic, by which `finish_restored` makes it ready when it is opened.
             data_keys::rebind(files, self.master_keys(), &staging, source, target)?;
             partition_metadata::write(files, &staging, topic_id)?;
-            let high_watermark = offsets.high_watermark.max(front.offsets.end);
+            let high_watermark = offsets.high_watermark.max(prefix.offsets.end);
             let note = UndoManifest {
                 topic: target.topic.clone(),
                 partition: target.partition,
                 since,
-                start: front.offsets.start,
+                start: prefix.offsets.start,
                 end: high_watermark,
                 cause: Cause::Topic(Whole {
                     topic_id,

@@ -162,7 +162,8 @@ impl PartitionView {
     /// Returns `None` unless the whole range is there and fits `max_bytes`; the caller then reads
     /// the file.
     pub fn read_recent(&self, range: ReadRange) -> Option<FetchData> {
-        // Under this lock, no other records can take the positions after a truncation.
+        // `ends` has the log's recent end offsets with their byte positions. The lock is held for
+        // the whole read, so that no truncation can give those positions to other records.
         let ends = self.ends.lock();
         // A deliberate bug, which the simulator must find: the read goes on to the log end.
         let up_to = if faults::is_planted("uncommitted-from-memory") {
@@ -261,12 +262,11 @@ impl PartitionView {
                 _ => find_limit(segment, data.next_offset, up_to, end, known_stop),
             };
             let at_least_one = range.min_one && data.slices.is_empty();
-            let read = limit.and_then(|limit| {
+            let continues_in_next_segment = limit.and_then(|limit| {
                 read_segment(segment, known_begin, limit, &mut bytes_left, at_least_one, &mut data)
             });
 
-            match read {
-                // `true` means that the read goes on in the next segment.
+            match continues_in_next_segment {
                 Ok(true) => {}
                 Ok(false) => break,
                 // The reader gets the batches before the damage now, and the error with its next read.
