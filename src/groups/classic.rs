@@ -63,7 +63,7 @@ pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     pub(crate) state: State,
     /// The previous state; none for a group that was just created or loaded.
-    pub(super) previous: Option<State>,
+    pub(super) previous_state: Option<State>,
     /// When the state began; none if an old record does not say.
     pub(crate) state_since: Option<Millis>,
     /// "consumer", "connect" …; none for a group with nothing but offsets.
@@ -94,7 +94,7 @@ pub(crate) struct ClassicGroup {
     /// Whether a new member has joined during the first rebalance.
     pub(super) new_member_added: bool,
     /// The initial rebalance delay. It is set only during the first rebalance of an empty group.
-    pub(super) initial: Option<InitialDelay>,
+    pub(super) initial_delay: Option<InitialDelay>,
 }
 
 /// Whether a classic group may go from state `from` to state `to`.
@@ -114,7 +114,7 @@ impl ClassicGroup {
         Self {
             id,
             state: State::Empty,
-            previous: None,
+            previous_state: None,
             state_since: Some(now),
             protocol_type: None,
             protocol: None,
@@ -130,7 +130,7 @@ impl ClassicGroup {
             metadata_bytes: 0,
             subscribed: None,
             new_member_added: false,
-            initial: None,
+            initial_delay: None,
         }
     }
 
@@ -156,7 +156,7 @@ impl ClassicGroup {
             self.id
         );
 
-        self.previous = Some(self.state);
+        self.previous_state = Some(self.state);
         self.state = to;
         self.state_since = Some(now);
     }
@@ -211,7 +211,7 @@ impl ClassicGroup {
     /// Gives a static member, which has restarted, a new member id. Returns `None` if `old` is not a
     /// member. Otherwise returns the tickets (request ids) of the JoinGroup and of the SyncGroup that
     /// still wait under the old id, for the caller to refuse.
-    pub(super) fn rename(
+    pub(super) fn change_member_id(
         &mut self,
         old: &str,
         new: &Arc<str>,

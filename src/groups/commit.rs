@@ -167,16 +167,16 @@ impl GroupMachine {
             group_id: request.group_id.clone(),
             ..OffsetFetchResponseGroup::default()
         };
-        let offsets = match self.check_fetch(request) {
-            // `Ok` says whether the group is of a kind that has offsets.
-            Ok(true) => self.offsets.committed_by(&request.group_id),
-            // A missing group or a share group has no offsets, which is not an error.
-            Ok(false) => None,
+        let can_have_offsets = match self.check_fetch(request) {
+            Ok(can_have_offsets) => can_have_offsets,
             Err(code) => {
                 response.error_code = code.code();
                 return response;
             }
         };
+        // A missing group or a share group has no offsets, which is not an error.
+        let offsets =
+            if can_have_offsets { self.offsets.committed_by(&request.group_id) } else { None };
 
         // An offset that was copied from a linked cluster is marked with that cluster as its
         // origin. A cluster that mirrors this one names itself in a tagged field of the request,
@@ -184,26 +184,23 @@ impl GroupMachine {
         let excluded_origin = origin_in(&request.unknown_tags);
         let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
-            if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
+            if require_stable
+                && self.offsets.is_pending_in_transaction(&request.group_id, topic, partition)
+            {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
             }
 
             // A deliberate bug, which the simulator must find: every partition gets the offset of the first.
             let is_mixed_up = faults::is_planted("group-offset-of-other-partition");
             let stored_partition = if is_mixed_up { 0 } else { partition };
-            // A stored offset is treated as missing in three cases: it has the excluded origin;
-            // its topic was deleted (such offsets stay in memory until their tombstones are
-            // written); or it was committed for another topic id than the request names.
             let deleted = self.deleted_topics.get(topic);
-            let committed = offsets
-                .and_then(|topics| topics.get(topic)?.get(&stored_partition))
-                .filter(|committed| {
-                    excluded_origin.is_none() || committed.origin != excluded_origin
-                })
-                .filter(|committed| {
-                    !deleted.is_some_and(|deleted| deleted.owns_offset(committed.topic_id))
-                })
-                .filter(|committed| is_same_topic(committed.topic_id, topic_id));
+            let stored = offsets.and_then(|topics| topics.get(topic)?.get(&stored_partition));
+            let committed = stored.filter(|stored| {
+                let is_excluded = excluded_origin.is_some() && stored.origin == excluded_origin;
+                // The offsets of a deleted topic stay in memory until their tombstones are written.
+                let is_deleted = deleted.is_some_and(|topic| topic.owns_offset(stored.topic_id));
+                !is_excluded && !is_deleted && is_same_topic(stored.topic_id, topic_id)
+            });
             partition_response(partition, committed, ErrorCode::None)
         };
 
@@ -267,7 +264,11 @@ impl GroupMachine {
                 // The tombstone also removes an offset that an open transaction has written.
                 let has_offset =
                     self.offsets.get(&request.group_id, &topic.name, partition).is_some()
-                        || self.offsets.is_unstable(&request.group_id, &topic.name, partition);
+                        || self.offsets.is_pending_in_transaction(
+                            &request.group_id,
+                            &topic.name,
+                            partition,
+                        );
                 if !has_offset || is_subscribed {
                     continue;
                 }

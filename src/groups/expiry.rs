@@ -61,7 +61,7 @@ pub(super) struct DeletedTopic {
     /// otherwise they may belong to the current one.
     id_before: Option<TopicId>,
     /// Whether its offsets were reported for `vltava undo`.
-    is_reported: bool,
+    has_undo_note: bool,
 }
 
 impl DeletedTopic {
@@ -113,12 +113,13 @@ impl GroupMachine {
         };
 
         for (topic, partitions) in self.offsets.committed_by(group_id).into_iter().flatten() {
-            let is_used =
+            let is_in_use =
                 matches!(start, RetentionStart::Never) || self.is_subscribed(group_id, topic);
             for (partition, committed) in partitions {
-                let is_pending = self.offsets.is_unstable(group_id, topic, *partition);
+                let is_pending =
+                    self.offsets.is_pending_in_transaction(group_id, topic, *partition);
                 // What does not fit into this batch (`is_full`) expires in the next check.
-                if !is_used
+                if !is_in_use
                     && !is_pending
                     && !step.is_full()
                     && has_expired(committed, &start, step)
@@ -143,7 +144,7 @@ impl GroupMachine {
                 let id_before = before.topics.id(topic);
                 let id_now = topics.id(topic);
                 if id_before.is_some() && id_now != id_before {
-                    let deleted = DeletedTopic { id_now, id_before, is_reported: false };
+                    let deleted = DeletedTopic { id_now, id_before, has_undo_note: false };
                     self.deleted_topics.insert(topic.clone(), deleted);
                 }
             }
@@ -164,8 +165,11 @@ impl GroupMachine {
             return;
         }
 
-        let as_deleted =
-            |topic| DeletedTopic { id_now: topics.id(topic), id_before: None, is_reported: false };
+        let as_deleted = |topic| DeletedTopic {
+            id_now: topics.id(topic),
+            id_before: None,
+            has_undo_note: false,
+        };
         let missing = self.offsets.topics().filter(|topic| topics.id(topic).is_none());
         let replaced = self
             .offsets
@@ -216,16 +220,16 @@ impl GroupMachine {
             }
 
             if let Some(committed) = self.offsets.get(group_id, topic, partition) {
-                let mut lost = committed.position(topic.to_owned(), partition);
+                let mut position = committed.position(topic.to_owned(), partition);
                 // Old clients commit without a topic id.
-                if lost.topic_id.is_zero() {
-                    lost.topic_id = deleted.id_before.unwrap_or_default();
+                if position.topic_id.is_zero() {
+                    position.topic_id = deleted.id_before.unwrap_or_default();
                 }
                 let is_restorable = *restorable
-                    .entry(lost.topic_id)
-                    .or_insert_with(|| self.can_restore_topic(lost.topic_id));
+                    .entry(position.topic_id)
+                    .or_insert_with(|| self.can_restore_topic(position.topic_id));
                 if is_restorable {
-                    step.record(receipts::receipt(group_id, lost));
+                    step.record(receipts::receipt(group_id, position));
                 }
             }
 
@@ -248,7 +252,7 @@ impl GroupMachine {
         // Save the offsets of each deleted topic only once, however often this function runs.
         let mut lost = Vec::new();
         for (topic, deleted) in
-            self.deleted_topics.iter().filter(|(_, deleted)| !deleted.is_reported)
+            self.deleted_topics.iter().filter(|(_, deleted)| !deleted.has_undo_note)
         {
             for (group, partition) in self.offsets_of_deleted_topic(topic, *deleted) {
                 let new_offset = None;
@@ -256,14 +260,14 @@ impl GroupMachine {
             }
         }
         for deleted in self.deleted_topics.values_mut() {
-            deleted.is_reported = true;
+            deleted.has_undo_note = true;
         }
         let note = self.report_changes(lost, How::WithTopic, &Sender::default());
         self.unwritten_notes.push(note);
 
         // Wait until all undo notes are on disk. Otherwise a crash could lose both the offsets and
-        // the note from which they can be restored. Each `note` is a weak reference, whose strong
-        // counterpart is dropped when the note has been written.
+        // the note from which they can be restored. Each `note` is a weak reference, which stays
+        // alive until the note has been written.
         self.unwritten_notes.retain(|note| note.strong_count() > 0);
         if !self.unwritten_notes.is_empty() {
             return step.set_timer(Timer::DeletedTopics, PAUSE_MS);

@@ -97,7 +97,7 @@ impl GroupMachine {
             return step.refuse_join(ticket, &request.member_id, ErrorCode::GroupMaxSizeReached);
         }
 
-        let is_new = match self.groups.get(request.group_id.as_str()) {
+        let must_create_group = match self.groups.get(request.group_id.as_str()) {
             Some(Group::Classic(_)) => false,
             Some(Group::Consumer(group)) if !group.members.is_empty() => {
                 return self.join_consumer_group(ticket, &request, &context, step);
@@ -116,7 +116,7 @@ impl GroupMachine {
             }
             Some(_) | None => true,
         };
-        if is_new {
+        if must_create_group {
             self.create_group(&request.group_id, step);
         }
 
@@ -143,9 +143,9 @@ impl GroupMachine {
                 _ => 0,
             })
             .sum();
-        // The limit is a fixed amount, or the size of several batches if that is more. A group's
-        // metadata is written in one batch, which with compression can hold much more than its own
-        // size. So the fixed amount is then the most that a batch may hold before compression.
+        // The limit is a base amount, or the size of several batches if that is more. A group's
+        // metadata is written in one batch, and a compressed batch holds much more than its own
+        // size. So with compression the base is the most that a batch may hold when uncompressed.
         let base_limit =
             if step.settings.codec == Codec::None { METADATA_BYTES } else { UNPACKED_BYTES_MAX };
         let limit = base_limit.max(step.settings.batch_bytes_max.saturating_mul(METADATA_BATCHES));
@@ -358,7 +358,7 @@ impl ClassicGroup {
     fn admit(&mut self, member_id: Arc<str>, joiner: Joiner, step: &mut Step) {
         let request = &joiner.request;
         // During the first rebalance, a new member extends the wait for further members.
-        if self.state == State::PreparingRebalance && self.previous == Some(State::Empty) {
+        if self.state == State::PreparingRebalance && self.previous_state == Some(State::Empty) {
             self.new_member_added = true;
         }
 
@@ -388,15 +388,15 @@ impl ClassicGroup {
     /// takes its old place with a new id, and requests that still wait under `old_id` are fenced.
     /// A stable group whose protocol stays the same needs no rebalance (KIP-814).
     fn replace_static(&mut self, old_id: &Arc<str>, joiner: Joiner, step: &mut Step) {
-        // If this member leads, `rename` changes the leader's id. The response to an old client
-        // must name the earlier id, or that client would compute new assignments.
+        // If this member leads, the leader's id changes with its own. The response to a client from
+        // before KIP-814 must name the earlier id, or that client would compute new assignments.
         let leader_before = self.leader.clone();
         let new_id = joiner.new_id.clone();
-        if let Some((joining, syncing)) = self.rename(old_id, &new_id) {
-            if let Some(ticket) = joining {
+        if let Some((waiting_join, waiting_sync)) = self.change_member_id(old_id, &new_id) {
+            if let Some(ticket) = waiting_join {
                 step.refuse_join(ticket, old_id, ErrorCode::FencedInstanceId);
             }
-            if let Some(ticket) = syncing {
+            if let Some(ticket) = waiting_sync {
                 step.refuse_sync(ticket, ErrorCode::FencedInstanceId);
             }
         }
@@ -405,7 +405,7 @@ impl ClassicGroup {
         step.set_session_timer(&self.id, &new_id, Millis::from(joiner.request.session_timeout_ms));
         let request = &joiner.request;
         // Store the member's new metadata and its waiting JoinGroup. The result, an earlier waiting
-        // JoinGroup, can be ignored: `rename` has taken that request, and it was refused above.
+        // JoinGroup, can be ignored: any such request was refused above.
         self.update(
             &new_id,
             &request.protocols,

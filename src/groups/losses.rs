@@ -72,6 +72,7 @@ impl GroupMachine {
         request: GroupRequest,
         now: Millis,
     ) -> Decision<Self> {
+        // `how` is the label for any offsets that the request turns out to destroy.
         let how = match request {
             // A commit for a topic that is being restored (`sender.restoring` says which). Unlike
             // other commits from non-members, it is accepted while the group has members. Offsets
@@ -86,20 +87,24 @@ impl GroupMachine {
                 step.reply(ticket, GroupReply::CommitOffsets(response));
                 return step.out;
             }
-            // `how` is the label for any offsets that the request turns out to destroy.
             GroupRequest::CommitOffsets { .. } => How::Reset,
             _ => How::Deleted,
         };
 
         let decision = self.decide(ticket, request, now);
         // The records are not applied yet, so the offsets in memory are still the old ones.
-        self.report(&decision.records, how, sender);
+        self.report_destroyed_offsets(&decision.records, how, sender);
         decision
     }
 
     /// Reports the offsets that `records` will overwrite or delete. Call it before they are
     /// applied.
-    pub(super) fn report(&self, records: &[StoredRecord], how: How, sender: &Sender) {
+    pub(super) fn report_destroyed_offsets(
+        &self,
+        records: &[StoredRecord],
+        how: How,
+        sender: &Sender,
+    ) {
         let changes = records.iter().filter_map(|record| match records::parse(record).ok()? {
             Entry::Offset { group, topic, partition, value } => {
                 let new_offset = value.map(|value| value.into_committed(0).offset);
@@ -153,17 +158,17 @@ impl GroupMachine {
             let who = sender.who.clone();
             let partitions = positions.len();
             // The number of records that a reset skips. It is negative if they are read again.
-            let moved: Offset = positions
+            let skipped_records: Offset = positions
                 .iter()
                 .filter_map(|position| Some(position.after?.saturating_sub(position.offset)))
                 .fold(0, Offset::saturating_add);
-            let skipped = (how == How::Reset).then_some(moved);
+            let skipped = (how == How::Reset).then_some(skipped_records);
             let topic = positions.first().map(|first| first.topic.as_str());
             tracing::info!(who, group, topic, partitions, skipped, "offsets are {}", how.words());
 
             let lost = LostOffsets { group, how, who, positions, undoes: sender.undoes.clone() };
             // Add the loss to the group's history of events.
-            self.record_offset_loss(&lost, moved);
+            self.record_offset_loss(&lost, skipped_records);
             losses.push(lost);
         }
         self.store_losses(losses)

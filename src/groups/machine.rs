@@ -410,7 +410,7 @@ impl Machine for GroupMachine {
             Timer::Expiry => {
                 self.expire(&mut step);
                 // Save the expired offsets, so that `vltava undo` can restore them.
-                self.report(&step.out.records, How::Expired, &Sender::default());
+                self.report_destroyed_offsets(&step.out.records, How::Expired, &Sender::default());
                 // If the tombstones have filled the batch, more may be due, so continue soon.
                 let interval_ms = self.settings.retention_check_interval_ms;
                 let pause_ms = if step.is_full() { PAUSE_MS } else { interval_ms };
@@ -500,7 +500,9 @@ impl Machine for GroupMachine {
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
         // If this image is the first that sends the clients to another cluster, remove all members.
-        if switches::moved(&before).is_none() {
+        // `dismiss_moved_members` does nothing unless the new image sends them away.
+        let were_clients_moved = switches::moved(&before).is_some();
+        if !were_clients_moved {
             self.dismiss_moved_members(&mut step);
         }
 

@@ -122,7 +122,12 @@ impl Offsets {
     }
 
     /// Whether there is a pending offset for this partition.
-    pub(crate) fn is_unstable(&self, group: &str, topic: &str, partition: PartitionId) -> bool {
+    pub(crate) fn is_pending_in_transaction(
+        &self,
+        group: &str,
+        topic: &str,
+        partition: PartitionId,
+    ) -> bool {
         self.open
             .get(group)
             .and_then(|topics| topics.get(topic))

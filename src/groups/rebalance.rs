@@ -32,7 +32,7 @@ impl ClassicGroup {
     /// time.
     pub(super) fn maybe_complete_join(&mut self, step: &mut Step) {
         if self.state == State::PreparingRebalance
-            && self.previous != Some(State::Empty)
+            && self.previous_state != Some(State::Empty)
             && self.has_all_joined()
         {
             self.complete_join(step);
@@ -51,12 +51,12 @@ impl ClassicGroup {
         info!(group = %self.id, state = self.state.name(), generation = self.generation, reason, "preparing to rebalance");
         let is_first = self.state == State::Empty;
         self.transition(State::PreparingRebalance, step.now);
-        self.initial = None;
+        self.initial_delay = None;
 
         if is_first {
             let delay_ms = step.settings.initial_rebalance_delay_ms;
             let remaining_ms = (self.rebalance_ms() - delay_ms).max(0);
-            self.initial = Some(InitialDelay { delay_ms, remaining_ms });
+            self.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
             step.set_timer(Timer::Join(self.id.clone()), delay_ms);
         } else if self.has_all_joined() {
             self.complete_join(step);
@@ -86,14 +86,14 @@ impl ClassicGroup {
         if self.state != State::PreparingRebalance {
             return;
         }
-        match self.initial {
+        match self.initial_delay {
             // More members are probably starting, as in a deployment. One assignment for all is better than one for
             // each.
             Some(initial) if self.new_member_added && initial.remaining_ms > 0 => {
                 self.new_member_added = false;
                 let delay_ms = step.settings.initial_rebalance_delay_ms.min(initial.remaining_ms);
                 let remaining_ms = (initial.remaining_ms - initial.delay_ms).max(0);
-                self.initial = Some(InitialDelay { delay_ms, remaining_ms });
+                self.initial_delay = Some(InitialDelay { delay_ms, remaining_ms });
                 step.set_timer(Timer::Join(self.id.clone()), delay_ms);
             }
             _ => self.complete_join(step),
@@ -105,7 +105,7 @@ impl ClassicGroup {
     pub(super) fn complete_join(&mut self, step: &mut Step) {
         step.cancel(Timer::Join(self.id.clone()));
         // If this was the first rebalance of an empty group, its initial delay is over.
-        self.initial = None;
+        self.initial_delay = None;
         let absent: Vec<Arc<str>> = self
             .members
             .values()

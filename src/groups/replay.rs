@@ -91,7 +91,7 @@ impl GroupMachine {
     }
 
     /// Applies a record of a group with server-side assignment, and creates the group if necessary.
-    /// `written` is the record's timestamp, and a tombstone has no `value`.
+    /// `written_at` is the record's timestamp, and a tombstone has no `value`.
     ///
     /// Does nothing after loading, because such groups apply their records when they write them.
     fn apply_modern(
@@ -100,7 +100,7 @@ impl GroupMachine {
         group_id: &str,
         key: GroupKey,
         value: Option<GroupValue>,
-        written: Millis,
+        written_at: Millis,
     ) {
         if !self.is_loading {
             return;
@@ -119,7 +119,7 @@ impl GroupMachine {
         }
 
         let Some(group) = self.groups.get_mut(group_id).and_then(Group::modern_mut) else { return };
-        let still_exists = group.replay(key, value, written);
+        let still_exists = group.replay(key, value, written_at);
         if !still_exists {
             self.groups.remove(group_id);
         }

@@ -67,12 +67,14 @@ impl GroupMachine {
         }
 
         for topic in &mut request.topics {
-            // An offset that has the topic's current id was committed after the topic was restored.
             let current_id = self.image.topics.id(&topic.name);
             topic.partitions.retain(|partition| {
-                self.offsets
+                // Only an offset that was committed after the restore has the topic's current id.
+                let has_committed_since_restore = self
+                    .offsets
                     .get(&request.group_id, &topic.name, partition.partition_index)
-                    .is_none_or(|committed| Some(committed.topic_id) != current_id)
+                    .is_some_and(|committed| Some(committed.topic_id) == current_id);
+                !has_committed_since_restore
             });
             // The offsets get the topic's id only if `restoring` has confirmed that this is the
             // restored topic. Otherwise they get the zero id, which matches any topic of the name.

@@ -33,7 +33,8 @@ pub(super) fn check(
         if request.rebalance_timeout_ms == -1 {
             return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
         }
-        if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
+        let reports_no_partitions = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+        if !reports_no_partitions {
             return Err(invalid("TopicPartitions must be empty when (re-)joining."));
         }
         if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
@@ -62,7 +63,10 @@ pub(super) fn check(
 }
 
 /// Whether the request reports the member's partitions, and all of them are `assigned`.
-pub(super) fn claims_only(request: &ConsumerGroupHeartbeatRequest, assigned: &Owned) -> bool {
+pub(super) fn reports_only_assigned(
+    request: &ConsumerGroupHeartbeatRequest,
+    assigned: &Owned,
+) -> bool {
     let Some(reported) = &request.topic_partitions else { return false };
     reported.iter().all(|topic| {
         assigned

@@ -158,18 +158,18 @@ impl GroupMachine {
         let mut response = LeaveGroupResponse::default();
         let mut leaving_ids: Vec<Arc<str>> = Vec::new();
         for identity in &request.members {
-            let leaving = match self.groups.get(group_id.as_str()) {
+            let lookup = match self.groups.get(group_id.as_str()) {
                 Some(Group::Consumer(group)) => group.find_leaving_member(identity),
                 _ => Err(ErrorCode::UnknownMemberId),
             };
             response.members.push(MemberResponse {
                 member_id: identity.member_id.clone(),
                 group_instance_id: identity.group_instance_id.clone(),
-                error_code: leaving.as_ref().err().map_or(0, |code| code.code()),
+                error_code: lookup.as_ref().err().map_or(0, |code| code.code()),
                 ..MemberResponse::default()
             });
 
-            if let Ok(member_id) = leaving {
+            if let Ok(member_id) = lookup {
                 let reason = identity.reason.as_deref().unwrap_or("not provided");
                 info!(group = %group_id, member = %member_id, reason, "a member leaves the group");
                 let action = history::with_reason(history::LEFT, identity.reason.as_deref());
@@ -301,9 +301,9 @@ impl ConsumerGroup {
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> Result<JoinGroupResponse, (ErrorCode, String)> {
-        let is_unnamed = request.member_id.is_empty();
-        let member_id: Arc<str> = if is_unnamed { random_id } else { &request.member_id }.into();
-        // Errors carry an empty member id.
+        let lacks_member_id = request.member_id.is_empty();
+        let member_id: Arc<str> =
+            if lacks_member_id { random_id } else { &request.member_id }.into();
         let refuse = |code| (code, String::new());
 
         // `group.consumer.migration.policy=disabled` forbids groups that mix the two protocols.
@@ -318,26 +318,28 @@ impl ConsumerGroup {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
         // A new dynamic member first gets its id, and joins again with it (KIP-394).
-        if is_unnamed && context.version >= 4 && instance_id.is_none() {
+        if lacks_member_id && context.version >= 4 && instance_id.is_none() {
             return Err((ErrorCode::MemberIdRequired, member_id.as_ref().into()));
         }
 
         // The subscription is read from the metadata of the member's preferred protocol.
-        let first = request.protocols.first().map(|protocol| protocol.metadata.clone());
-        let sent_subscription = classic_protocol::subscription(&first.unwrap_or_default())
-            .map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
+        let preferred_metadata =
+            request.protocols.first().map(|protocol| protocol.metadata.clone());
+        let sent_subscription =
+            classic_protocol::subscription(&preferred_metadata.unwrap_or_default())
+                .map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
 
         // A static member that returns without a member id takes over from its earlier id.
         if let Some(instance) = instance_id {
             match self.static_member(instance) {
-                Some(old) if is_unnamed => {
+                Some(old) if lacks_member_id => {
                     let old_id = old.id.clone();
                     self.replace_member(&old_id, &member_id, step);
                 }
                 Some(old) if old.id != member_id => {
                     return Err(refuse(ErrorCode::FencedInstanceId));
                 }
-                None if !is_unnamed => return Err(refuse(ErrorCode::UnknownMemberId)),
+                None if !lacks_member_id => return Err(refuse(ErrorCode::UnknownMemberId)),
                 // A new static member, or the present holder of the instance id.
                 _ => {}
             }
@@ -349,10 +351,11 @@ impl ConsumerGroup {
         // Storing the subscription also resolves the group's regular expressions that are due for
         // a refresh, among the topics that this client may see (`context.filter`). A classic
         // member has no expression, but other members may.
-        let has_changed = self.resubscribe(&before, subscription, &context.filter, inputs, step);
+        let has_subscription_changed =
+            self.resubscribe(&before, subscription, &context.filter, inputs, step);
         self.assign_if_due(inputs, step);
         let owned = classic_protocol::owned(&sent_subscription, inputs.image);
-        self.reconcile(&member_id, has_changed, Some(&owned), inputs, step)
+        self.reconcile(&member_id, has_subscription_changed, Some(&owned), inputs, step)
             .map_err(|error| refuse(error.code))?;
 
         // If the member was told to rejoin, it has now met the deadline for that.

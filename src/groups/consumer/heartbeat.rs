@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::checks::{check, claims_only, sender};
+use super::checks::{check, reports_only_assigned, sender};
 use super::member::{Member, partitions};
 use super::protocol::{Consumer, ConsumerGroup};
 use super::reconcile::Reconciler;
@@ -152,14 +152,15 @@ impl ConsumerGroup {
         self.check_room(sender.member_id, sender.instance_id, inputs.settings.common.size_max)?;
         // Check the member's id and epoch. A member that has lost a response still sends its
         // previous epoch, which is accepted if the member reports only partitions assigned to it.
-        let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+        let replaced_id =
+            self.check_sender(sender, |assigned| reports_only_assigned(request, assigned))?;
 
         // The checks are done, and the group is changed from here on. That is safe, because each
         // error that can still occur makes the member join again.
         let member_id: Arc<str> =
             if sender.member_id.is_empty() { random_id } else { sender.member_id }.into();
         // A static member has returned under a new member id.
-        if let Some(old) = replaced {
+        if let Some(old) = replaced_id {
             self.replace_member(&old, &member_id, step);
         }
 
@@ -181,21 +182,19 @@ impl ConsumerGroup {
         // When `vltava undo` deletes a namesake, the members must revoke its partitions before
         // they get those of the restored topic. librdkafka sometimes never does that. Such a
         // member is fenced some time after the group's last change, so that it joins afresh.
-        if step.now - self.changed_at > NAMESAKE_REVOCATION_MS
-            && self.keeps_namesake(member, inputs.image)
-        {
+        let is_revocation_overdue = step.now - self.changed_at > NAMESAKE_REVOCATION_MS;
+        if is_revocation_overdue && self.has_unrevoked_namesake(member, inputs.image) {
             let why = "The member has not revoked its partitions of a topic that `vltava undo` has \
                  replaced. Join again.";
             return Err(ApiError::new(ErrorCode::FencedMemberEpoch, why));
         }
 
-        // A member that joins, or sends all its fields because it has lost a response, gets its whole assignment.
-        // Others get it only after a change.
+        // The assignment is sent to a member that joins, and to one that sends all its fields, as
+        // it does after a lost response. Other members get their assignment only after a change.
         let has_subscription =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-        let has_all_fields = request.rebalance_timeout_ms != -1
-            && has_subscription
-            && request.topic_partitions.is_some();
+        let has_timeout = request.rebalance_timeout_ms != -1;
+        let has_all_fields = has_timeout && has_subscription && request.topic_partitions.is_some();
         let is_full_request = request.member_epoch == 0 || has_all_fields;
         let has_assignment_changed = member.current.assigned != before.current.assigned;
         let has_group_changed = has_changed_recently(self.changed_at, step.now);
@@ -212,7 +211,7 @@ impl ConsumerGroup {
 
     /// Whether a member still has to revoke a deleted topic, while it subscribes to a topic that
     /// `vltava undo` has restored in place of a namesake.
-    fn keeps_namesake(&self, member: &Member, image: &Image) -> bool {
+    fn has_unrevoked_namesake(&self, member: &Member, image: &Image) -> bool {
         let revokes_deleted_topic =
             member.current.revoking.keys().any(|id| image.topics.by_id(*id).is_none());
         revokes_deleted_topic
@@ -260,7 +259,7 @@ impl ConsumerGroup {
             target: self.target(member_id).unwrap_or(&empty),
             has_subscription_changed,
             subscribed: &subscribed,
-            // Unlike `owned`, this asks the coordinator's state, and about all members.
+            // Whether any member owns the partition, according to the coordinator's own state.
             is_owned: &|topic, partition| self.is_owned(topic, partition),
             owned,
         }

@@ -79,14 +79,14 @@ impl GroupMachine {
         step: &mut Step,
     ) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return false };
-        let mut others =
+        let mut staying =
             group.members.values().filter(|other| leaving.binary_search(&other.id).is_err());
-        let remaining = group.members.len().saturating_sub(leaving.len());
+        let staying_count = group.members.len().saturating_sub(leaving.len());
         // An empty group is not downgraded.
-        let is_possible = remaining > 0
-            && others.all(super::member::Member::is_classic)
+        let is_possible = staying_count > 0
+            && staying.all(super::member::Member::is_classic)
             && step.settings.consumer.migration.may_downgrade
-            && remaining <= step.settings.max_size;
+            && staying_count <= step.settings.max_size;
         if !is_possible {
             return false;
         }
@@ -181,7 +181,9 @@ fn upgrade(
 
     // A newcomer that replaces a static member needs no room of its own.
     let instance_id = newcomer.instance_id.as_deref();
-    if !instance_id.is_some_and(|instance| classic.instances.contains_key(instance)) {
+    let replaces_static_member =
+        instance_id.is_some_and(|instance| classic.instances.contains_key(instance));
+    if !replaces_static_member {
         let size_max = step.settings.consumer.common.size_max;
         check_size(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
     }
@@ -290,11 +292,11 @@ fn answer_waiting(classic: &mut ClassicGroup, step: &mut Step) {
     }
 }
 
-/// Builds the classic group that replaces a consumer group, leaving out the members in `without`,
+/// Builds the classic group that replaces a consumer group, leaving out the members in `leaving`,
 /// which must be sorted. Each member's target becomes its assignment.
 fn to_classic_group(
     group: &ConsumerGroup,
-    without: &[Arc<str>],
+    leaving: &[Arc<str>],
     image: &Image,
     step: &Step,
 ) -> ClassicGroup {
@@ -304,7 +306,7 @@ fn to_classic_group(
     classic.state = State::Stable;
     classic.generation = group.epochs.group;
 
-    for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())
+    for member in group.members.values().filter(|member| leaving.binary_search(&member.id).is_err())
     {
         // The caller has checked that all remaining members use the classic protocol.
         let Some(join_fields) = &member.profile.classic else { continue };

@@ -190,19 +190,19 @@ impl Protocol for Consumer {
         out.push(records::metadata(group_id, None));
     }
 
-    /// Applies a record of a consumer group, written at the time `written`, while the log is loaded.
-    /// Returns false if it is the group's tombstone.
+    /// Applies a record of a consumer group, written at the time `written_at`, while the log is
+    /// loaded. Returns false if it is the group's tombstone.
     fn replay(
         group: &mut ConsumerGroup,
         key: GroupKey,
         value: Option<GroupValue>,
-        written: Millis,
+        written_at: Millis,
     ) -> bool {
         match (key, value) {
             (_, Some(GroupValue::ConsumerGroupMetadata(value))) => {
                 group.epochs.group = value.epoch;
                 group.epochs.metadata_hash = value.metadata_hash;
-                group.changed_at = written;
+                group.changed_at = written_at;
             }
             (GroupKey::ConsumerGroupMetadata(_), None) => return false,
             // Kafka wrote this record before 4.1. It is remembered only so that it gets its tombstone.

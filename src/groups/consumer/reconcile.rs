@@ -138,7 +138,10 @@ impl Reconciler<'_> {
                 continue;
             }
             for partition in partitions {
-                if assigned.get(topic).is_some_and(|held| held.contains_key(partition)) {
+                if assigned
+                    .get(topic)
+                    .is_some_and(|kept_partitions| kept_partitions.contains_key(partition))
+                {
                     continue;
                 }
                 if self.is_owned_by_other(*topic, *partition) {

@@ -36,29 +36,32 @@ impl ConsumerGroup {
         let postponed = is_postponed.then(|| subscription.regex.clone());
 
         // The members vote for the group's assignor, so one member's change need not change it.
-        let default = inputs.settings.assignor();
+        let default_assignor = inputs.settings.assignor();
         let vote_changed = subscription.assignor != before.profile.assignor;
-        let former_assignor = vote_changed.then(|| self.preferred_assignor(default));
+        let former_assignor = vote_changed.then(|| self.preferred_assignor(default_assignor));
         self.store_profile(&before.id, subscription, step);
-        let assignor_changed =
-            former_assignor.is_some_and(|former| former != self.preferred_assignor(default));
+        let assignor_changed = former_assignor
+            .is_some_and(|former| former != self.preferred_assignor(default_assignor));
 
         if regex_changed {
             // Write tombstones for the resolved expressions that no member uses any more.
             self.write_unused_regexes(&mut step.out.records);
         }
-        let (matches_changed, is_complete) =
+        let (matches_changed, are_all_resolved) =
             self.resolve_regexes(postponed.as_deref(), filter, inputs, step);
 
-        let changed = names_changed || regex_changed;
+        let has_subscription_changed = names_changed || regex_changed;
         // A new group still has epoch 0, and needs its first assignment.
-        let must_raise = changed || matches_changed || assignor_changed || self.epochs.group == 0;
+        let must_raise = has_subscription_changed
+            || matches_changed
+            || assignor_changed
+            || self.epochs.group == 0;
         self.raise_epoch_if(must_raise, inputs.image, step);
         // The flag tells later heartbeats that the group is up to date with the topics' metadata.
         // It stays false while the authorizer has not said whether the client may see a matching
         // topic, so that the next heartbeat resolves the expression again.
-        self.has_checked_topics = is_complete;
-        changed
+        self.has_checked_topics = are_all_resolved;
+        has_subscription_changed
     }
 
     /// Resolves the regular expressions that are new, except for `postponed`, and those whose
@@ -74,15 +77,16 @@ impl ConsumerGroup {
         step: &mut Step,
     ) -> (bool, bool) {
         let refresh_ms = inputs.settings.regex_refresh_interval_ms;
-        // An expression is resolved again at the refresh interval, and when topics may have changed
-        // since: a change of topics clears `has_checked_topics`, and `resolved.version` is the
-        // offset of the metadata log at which the stored result was computed.
+        // An expression is resolved again at the refresh interval, and if the topics have changed
+        // since its stored result was computed.
         let is_due = |expression: &str, resolved: Option<&Resolved>| match resolved {
             None => postponed != Some(expression),
             Some(resolved) => {
-                step.now >= resolved.timestamp.saturating_add(refresh_ms)
-                    || (!self.has_checked_topics
-                        && resolved.version < inputs.image.provenance.offset)
+                let needs_refresh = step.now >= resolved.timestamp.saturating_add(refresh_ms);
+                let topics_have_changed = !self.has_checked_topics;
+                // The version is the offset in the metadata log at which the result was computed.
+                let is_from_older_image = resolved.version < inputs.image.provenance.offset;
+                needs_refresh || (topics_have_changed && is_from_older_image)
             }
         };
         let due: Vec<String> = self
@@ -98,29 +102,29 @@ impl ConsumerGroup {
             .candidates
             .retain(|expression, _| self.specific.regexes.contains_key(expression));
 
-        let mut changed = false;
-        let mut is_complete = true;
+        let mut matches_changed = false;
+        let mut are_all_resolved = true;
         for expression in due {
             let candidates = self.volatile.candidates.entry(expression.clone()).or_default();
             let Some(topics) = regex::resolve(&expression, candidates, filter, inputs.image) else {
-                is_complete = false;
+                are_all_resolved = false;
                 continue;
             };
 
             let earlier = self.specific.resolved.get(&expression);
             let is_same = earlier.is_some_and(|earlier| earlier.topics == topics);
-            let is_old = earlier
+            let needs_refresh = earlier
                 .is_none_or(|earlier| step.now >= earlier.timestamp.saturating_add(refresh_ms));
-            changed |= !is_same;
+            matches_changed |= !is_same;
             // An unchanged result is written only at the refresh interval, to renew its timestamp.
-            if !is_same || is_old {
+            if !is_same || needs_refresh {
                 let version = inputs.image.provenance.offset;
                 let timestamp = step.now;
                 let resolved = Resolved { topics, version, timestamp };
                 self.write_regex(expression, resolved, &mut step.out.records);
             }
         }
-        (changed, is_complete)
+        (matches_changed, are_all_resolved)
     }
 
     /// Raises the group's epoch if `must_raise` is set, or if the metadata of its topics has
@@ -158,6 +162,7 @@ pub(super) fn updated(
     if request.rack_id.is_some() {
         subscription.rack_id.clone_from(&request.rack_id);
     }
+    // A timeout of -1 means that the request omits it.
     if request.rebalance_timeout_ms != -1 {
         subscription.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }

@@ -21,14 +21,14 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
 
     // `free` starts with the partitions that were in no member's previous target.
     let (mut free, total) = unassigned(spec, subscribed);
-    let members = spec.members.len();
-    let quota = total / members;
-    let mut extra = total % members;
+    let member_count = spec.members.len();
+    let quota = total / member_count;
+    let mut extra = total % member_count;
     let subscribed: HashSet<TopicId> = subscribed.iter().copied().collect();
 
-    // `unfilled` collects the members that stay below their quota, and by how many partitions.
     // Each member keeps its previous partitions as far as its quota allows. The rest become free.
-    let mut targets = Vec::with_capacity(members);
+    let mut targets = Vec::with_capacity(member_count);
+    // The members that stay below their quota, each with the number of partitions that it lacks.
     let mut unfilled = Vec::new();
     for (index, member) in spec.members.iter().enumerate() {
         // `bonus` is 1 while one of the `extra` partitions is left for this member.
@@ -39,7 +39,8 @@ pub(super) fn assign(spec: &Spec<'_>) -> Vec<Target> {
         // This member could not fill its room with previous partitions, so it would get the extra
         // partition only by a move. A later member may already own one. So the extra partition is
         // left to the later members, as long as enough of them remain to take all extra partitions.
-        if room > 0 && bonus > 0 && members - index > extra {
+        let later_members = member_count - index - 1;
+        if room > 0 && bonus > 0 && later_members >= extra {
             room -= 1;
             bonus = 0;
         }

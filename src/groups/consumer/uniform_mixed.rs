@@ -115,7 +115,7 @@ impl Builder {
 
         let mut balancer = Balancer::new(subscribers, &self.sizes);
         for slot in owners.iter_mut().filter(|slot| slot.is_none()) {
-            let member = balancer.next_least(&self.sizes);
+            let member = balancer.next_least_loaded(&self.sizes);
             *slot = Some(member);
             self.sizes[member] += 1;
         }
@@ -152,10 +152,10 @@ impl Builder {
         }
 
         // The partitions of this topic by member, in ascending order.
-        let mut held: HashMap<usize, Vec<PartitionId>> = HashMap::new();
+        let mut partitions_by_member: HashMap<usize, Vec<PartitionId>> = HashMap::new();
         for (partition, owner) in (0..).zip(owners.iter()) {
             if let Some(owner) = owner {
-                held.entry(*owner).or_default().push(partition);
+                partitions_by_member.entry(*owner).or_default().push(partition);
             }
         }
 
@@ -163,14 +163,14 @@ impl Builder {
         while !balancer.is_balanced() {
             // Take the highest partition of the most loaded member that has any in this topic.
             let partition = loop {
-                let Some(member) = balancer.next_most(&self.sizes) else { return moved };
-                match held.get_mut(&member).and_then(Vec::pop) {
+                let Some(member) = balancer.next_most_loaded(&self.sizes) else { return moved };
+                match partitions_by_member.get_mut(&member).and_then(Vec::pop) {
                     Some(partition) => break partition,
-                    None => balancer.exclude_most(),
+                    None => balancer.exclude_most_loaded(),
                 }
             };
 
-            let to = balancer.next_least(&self.sizes);
+            let to = balancer.next_least_loaded(&self.sizes);
             // Picking the two members has advanced the balancer's highest and lowest load, which
             // may now differ by at most one. A move would then gain nothing.
             if balancer.is_balanced() {
@@ -202,15 +202,16 @@ struct Balancer {
     least_end: usize,
     /// The partition count of each member in the range of least loaded members.
     least_count: isize,
-    /// The position of the member that `next_least` returns next.
-    next_least: usize,
+    /// The position of the member that `next_least_loaded` returns next.
+    next_least_loaded: usize,
     /// The start of the range of most loaded members, which ends before `most_end`.
     most_start: usize,
     most_end: usize,
     /// The partition count of each member in the range of most loaded members.
     most_count: isize,
-    /// The position of the member that `next_most` returns next. It counts down, and can be -1.
-    next_most: isize,
+    /// The position of the member that `next_most_loaded` returns next. It counts down, and can be
+    /// -1.
+    next_most_loaded: isize,
 }
 
 impl Balancer {
@@ -221,11 +222,11 @@ impl Balancer {
         Self {
             least_end: 0,
             least_count: size(sorted.first()) - 1,
-            next_least: 0,
+            next_least_loaded: 0,
             most_start: sorted.len(),
             most_end: sorted.len(),
             most_count: size(sorted.last()) + 1,
-            next_most: sorted.len().cast_signed() - 1,
+            next_most_loaded: sorted.len().cast_signed() - 1,
             sorted,
         }
     }
@@ -242,25 +243,25 @@ impl Balancer {
 
     /// Returns the next member with the fewest partitions. After all of them have had their turn,
     /// they have one more, and the range grows by the members that have as many.
-    fn next_least(&mut self, sizes: &[usize]) -> usize {
-        if self.next_least >= self.least_end {
+    fn next_least_loaded(&mut self, sizes: &[usize]) -> usize {
+        if self.next_least_loaded >= self.least_end {
             self.least_count += 1;
             while self.least_end < self.sorted.len()
                 && self.size(self.least_end, sizes) == self.least_count
             {
                 self.least_end += 1;
             }
-            self.next_least = 0;
+            self.next_least_loaded = 0;
         }
-        let member = self.sorted[self.next_least];
-        self.next_least += 1;
+        let member = self.sorted[self.next_least_loaded];
+        self.next_least_loaded += 1;
         member
     }
 
-    /// Returns the next member with the most partitions, like [`Self::next_least`] from the other
-    /// end.
-    fn next_most(&mut self, sizes: &[usize]) -> Option<usize> {
-        if self.next_most < self.most_start.cast_signed() {
+    /// Returns the next member with the most partitions, like [`Self::next_least_loaded`] from the
+    /// other end.
+    fn next_most_loaded(&mut self, sizes: &[usize]) -> Option<usize> {
+        if self.next_most_loaded < self.most_start.cast_signed() {
             if self.most_end <= self.most_start && self.most_start > 0 {
                 self.most_count = self.size(self.most_start - 1, sizes);
             } else {
@@ -269,16 +270,16 @@ impl Balancer {
             while self.most_start > 0 && self.size(self.most_start - 1, sizes) == self.most_count {
                 self.most_start -= 1;
             }
-            self.next_most = self.most_end.cast_signed() - 1;
+            self.next_most_loaded = self.most_end.cast_signed() - 1;
         }
-        let position = usize::try_from(self.next_most).ok()?;
-        self.next_most -= 1;
+        let position = usize::try_from(self.next_most_loaded).ok()?;
+        self.next_most_loaded -= 1;
         Some(self.sorted[position])
     }
 
     /// Removes the last returned member from the most loaded range: it has no partition to give away.
-    fn exclude_most(&mut self) {
-        let position = (self.next_most + 1).unsigned_abs();
+    fn exclude_most_loaded(&mut self) {
+        let position = (self.next_most_loaded + 1).unsigned_abs();
         self.sorted.swap(position, self.most_end - 1);
         self.most_end -= 1;
     }

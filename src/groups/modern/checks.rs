@@ -94,8 +94,8 @@ impl<P: Protocol> GroupOf<P> {
         reports_only_assigned: impl FnOnce(&P::Assigned) -> bool,
     ) -> Result<Option<Arc<str>>, ApiError> {
         let Sender { member_id, epoch, .. } = sender;
-        // Only a joining member sends epoch 0.
-        if epoch != 0 {
+        let is_joining = epoch == 0;
+        if !is_joining {
             let current = &self.find(sender)?.current;
             let is_previous_epoch = epoch < current.epoch && epoch == current.previous_epoch;
             if epoch == current.epoch

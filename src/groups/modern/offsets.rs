@@ -51,10 +51,10 @@ pub(crate) fn check_commit<'a>(
     }
 
     // Before version 3, TxnOffsetCommit does not name the member, so there is nothing to check.
-    let is_unnamed =
+    let names_no_member =
         committer.epoch == -1 && committer.member_id.is_empty() && committer.instance_id.is_none();
     let is_transactional = committer.version.is_none();
-    if is_transactional && is_unnamed {
+    if is_transactional && names_no_member {
         return Ok(());
     }
 

@@ -42,7 +42,7 @@ fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partition
     let assignable_parts: BTreeSet<Part> = parts.iter().copied().collect();
 
     // What each member has now, in Java's order, without partitions that can no longer be assigned.
-    let mut held = Vec::with_capacity(members.len());
+    let mut current_parts = Vec::with_capacity(members.len());
     for member in members {
         let mut current = Vec::new();
         for topic in java_keys(member.current) {
@@ -50,11 +50,11 @@ fn assign_all_topics_together(members: &[SpecMember<'_>], assignable: &Partition
             current.extend(partitions.into_iter().map(|partition| (topic, partition)));
         }
         current.retain(|part| assignable_parts.contains(part));
-        held.push(current);
+        current_parts.push(current);
     }
 
     let subscribers: Vec<usize> = (0..members.len()).collect();
-    let assigned = spread(&parts, &subscribers, held, java_hash);
+    let assigned = spread(&parts, &subscribers, current_parts, java_hash);
 
     let mut targets = vec![Target::new(); members.len()];
     for (target, parts) in targets.iter_mut().zip(assigned) {
@@ -101,25 +101,26 @@ fn parts_of(topic: TopicId, assignable: &Partitions) -> impl Iterator<Item = Par
 /// Spreads the partitions `parts` evenly over the members whose indexes are in `subscribers`, and
 /// returns each member's partitions.
 ///
-/// `held` lists each member's current partitions in Java's order. A member keeps them as far as
-/// the balance allows. `hash` is Java's hash code of a partition, which decides ties as in Kafka.
+/// `member_parts` lists each member's current partitions in Java's order. A member keeps them as
+/// far as the balance allows. `hash` is Java's hash code of a partition, which decides ties as in
+/// Kafka.
 fn spread<P: Copy + Ord>(
     parts: &[P],
     subscribers: &[usize],
-    mut held: Vec<Vec<P>>,
+    mut member_parts: Vec<Vec<P>>,
     hash: impl Fn(&P) -> i32,
 ) -> Vec<Vec<P>> {
     if parts.is_empty() || subscribers.is_empty() {
-        return vec![Vec::new(); held.len()];
+        return vec![Vec::new(); member_parts.len()];
     }
 
-    // Each partition needs `sharing` members, so that no member is idle. A member then gets `each`
-    // partitions on average, which can be a fraction. Rounding the running total up turns it into
-    // whole quotas: an average of 1.5 gives the totals 2, 3, 5, 6, and so the quotas 2, 1, 2, 1.
-    let sharing = subscribers.len().div_ceil(parts.len());
-    let each = (sharing * parts.len()) as f64 / subscribers.len() as f64;
-    let mut quotas = vec![0; held.len()];
-    let total_for_first = |count: usize| (each * count as f64).ceil() as usize;
+    // Each partition gets enough members that no member is idle. The average number of partitions
+    // for a member can then be a fraction. Rounding the running total up turns it into whole
+    // quotas: an average of 1.5 gives the totals 2, 3, 5, 6, and so the quotas 2, 1, 2, 1.
+    let members_per_partition = subscribers.len().div_ceil(parts.len());
+    let average_quota = (members_per_partition * parts.len()) as f64 / subscribers.len() as f64;
+    let mut quotas = vec![0; member_parts.len()];
+    let total_for_first = |count: usize| (average_quota * count as f64).ceil() as usize;
     for (index, member) in subscribers.iter().enumerate() {
         quotas[*member] = total_for_first(index + 1) - total_for_first(index);
     }
@@ -128,8 +129,8 @@ fn spread<P: Copy + Ord>(
     // Kafka inserts them into its hash table.
     let mut inserted: Vec<P> = Vec::with_capacity(parts.len());
     let mut sharers: BTreeMap<P, BTreeSet<usize>> = BTreeMap::new();
-    for (member, held) in held.iter().enumerate() {
-        for part in held {
+    for (member, own_parts) in member_parts.iter().enumerate() {
+        for part in own_parts {
             let members = sharers.entry(*part).or_default();
             if members.is_empty() {
                 inserted.push(*part);
@@ -141,23 +142,24 @@ fn spread<P: Copy + Ord>(
 
     // Take partitions away from members that are above their quota. Kafka takes the first ones in
     // the order of a Java hash table, which depends on the table's capacity.
-    for (member, held) in held.iter_mut().enumerate() {
-        let excess = held.len().saturating_sub(quotas[member]);
-        let order = in_java_order(held.iter().copied(), grown_capacity(held.len()), &hash);
+    for (member, own_parts) in member_parts.iter_mut().enumerate() {
+        let excess = own_parts.len().saturating_sub(quotas[member]);
+        let capacity = grown_capacity(own_parts.len());
+        let order = in_java_order(own_parts.iter().copied(), capacity, &hash);
         for part in &order[..excess] {
-            held.retain(|other| other != part);
+            own_parts.retain(|other| other != part);
             sharers.entry(*part).or_default().remove(&member);
         }
     }
 
     // Take members away from partitions that too many members share.
     for (part, members) in &mut sharers {
-        let excess = members.len().saturating_sub(sharing);
+        let excess = members.len().saturating_sub(members_per_partition);
         let capacity = grown_capacity(members.len());
         let order = in_java_order(members.iter().copied(), capacity, |member| *member as i32);
         for member in &order[..excess] {
             members.remove(member);
-            held[*member].retain(|other| other != part);
+            member_parts[*member].retain(|other| other != part);
         }
     }
 
@@ -165,45 +167,46 @@ fn spread<P: Copy + Ord>(
     // later elements of a bucket come before earlier ones, which is why the list is reversed.
     let capacity = sized_capacity(parts.len(), inserted.len());
     let order = in_java_order(inserted.into_iter().rev(), capacity, &hash);
-    fill(&order, sharing, &quotas, &mut sharers, &mut held);
-    held
+    fill(&order, members_per_partition, &quotas, &mut sharers, &mut member_parts);
+    member_parts
 }
 
-/// Gives each of `parts` that has fewer than `sharing` members to members that are below their quota,
-/// round robin. `sharers` has the members of each partition, and `held` the partitions of each
-/// member. Both are updated.
+/// Gives each of `parts` that has fewer than `members_per_partition` members to members that are
+/// below their quota, round robin. `sharers` has the members of each partition, and `member_parts`
+/// the partitions of each member. Both are updated.
 fn fill<P: Copy + Ord>(
     parts: &[P],
-    sharing: usize,
+    members_per_partition: usize,
     quotas: &[usize],
     sharers: &mut BTreeMap<P, BTreeSet<usize>>,
-    held: &mut [Vec<P>],
+    member_parts: &mut [Vec<P>],
 ) {
-    let mut unfilled: Vec<usize> =
-        (0..held.len()).filter(|member| held[*member].len() < quotas[*member]).collect();
+    let mut unfilled: Vec<usize> = (0..member_parts.len())
+        .filter(|member| member_parts[*member].len() < quotas[*member])
+        .collect();
     // The position in `unfilled` of the member whose turn it is.
     let mut next = 0;
 
     for part in parts {
         let members = sharers.entry(*part).or_default();
         // Try each member with room once, skipping those that already have the partition.
-        let mut asked = 0;
-        while members.len() < sharing && asked < unfilled.len() {
+        let mut tried = 0;
+        while members.len() < members_per_partition && tried < unfilled.len() {
             next %= unfilled.len();
             let member = unfilled[next];
             if !members.insert(member) {
                 next += 1;
-                asked += 1;
+                tried += 1;
                 continue;
             }
 
-            held[member].push(*part);
-            if held[member].len() >= quotas[member] {
+            member_parts[member].push(*part);
+            if member_parts[member].len() >= quotas[member] {
                 // The following member moves up into this position.
                 unfilled.remove(next);
             } else {
                 next += 1;
-                asked += 1;
+                tried += 1;
             }
         }
     }

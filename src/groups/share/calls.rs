@@ -157,7 +157,7 @@ impl Calls {
     }
 
     /// Whether any request to the share coordinator may still be in flight.
-    pub(super) fn are_open(&self, now: Millis) -> bool {
+    pub(super) fn may_be_in_flight(&self, now: Millis) -> bool {
         let initializations = self.initializations.values().filter_map(|begin| begin.open_since);
         initializations
             .chain(self.deletions.values().copied())

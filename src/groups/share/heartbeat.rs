@@ -154,36 +154,36 @@ impl ShareGroup {
 
         let before = self.member_or_new(&request.member_id);
         let subscription = updated(&before.profile, heartbeat);
-        let has_changed = subscription.topics != before.profile.topics;
+        let has_subscription_changed = subscription.topics != before.profile.topics;
         self.store_profile(&before.id, subscription, step);
 
         let is_assignment_current = !self.epochs.is_assignment_due();
-        let stateless = self.partitions_without_state(inputs, step.now);
+        let without_state = self.partitions_without_state(inputs, step.now);
         // The group needs a new epoch in three cases:
         // - The member's subscription has changed.
         // - A request to initialize a partition must be repeated, and the last one had the current
         //   epoch. The two requests must not be mistaken for each other.
         // - Partitions have been initialized since the target assignment was computed.
-        let must_raise = has_changed
-            || self.was_asked_about(&stateless)
+        let must_raise = has_subscription_changed
+            || self.was_requested_in_this_epoch(&without_state)
             || (is_assignment_current && self.has_unassigned(inputs.image, step.now));
         let has_raised = self.raise_epoch_if(must_raise, inputs.image, step);
 
         self.assign_if_due(inputs, step);
         self.reconcile(&before.id, has_raised, inputs.image, step);
-        let initialize = self.initialize(stateless, step);
+        let initialize = self.initialize(without_state, step);
         step.set_session_timer(&self.id, &before.id, inputs.settings.common.session_ms());
 
         let member = self.member(&before.id)?;
         // Ask for the next heartbeat soon while the share coordinator has not answered, or after a change.
-        let has_changed_recently = self.volatile.calls.are_open(step.now)
+        let is_in_flux = self.volatile.calls.may_be_in_flight(step.now)
             || step.now.saturating_sub(self.changed_at) < RECENT_CHANGE_MS;
         let is_full_request = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
         let has_assignment_changed = member.current.assigned != before.current.assigned;
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member.id.as_ref().into()),
             member_epoch: member.current.epoch,
-            heartbeat_interval_ms: self.interval_ms(member, idle_ms, has_changed_recently),
+            heartbeat_interval_ms: self.interval_ms(member, idle_ms, is_in_flux),
             assignment: (is_full_request || has_assignment_changed)
                 .then(|| assignment_for_response(member)),
             ..ShareGroupHeartbeatResponse::default()

@@ -67,7 +67,10 @@ impl ShareGroup {
 
     /// Whether the share coordinator was asked about one of these partitions in the group's present epoch. The next
     /// request needs a higher one, so that the two cannot be mistaken for each other.
-    pub(super) fn was_asked_about(&self, topics: &BTreeMap<TopicId, TopicState>) -> bool {
+    pub(super) fn was_requested_in_this_epoch(
+        &self,
+        topics: &BTreeMap<TopicId, TopicState>,
+    ) -> bool {
         self.volatile.calls.had_epoch(&partitions_in(topics), self.epochs.group)
     }
 
@@ -119,10 +122,11 @@ impl GroupMachine {
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
         // The group may have been deleted while the request was in flight.
         let Ok(group) = self.group_mut::<Share>(group_id) else { return };
-        let Outcome { epoch, initialized: begun, refused, fenced_by } = outcome;
+        let Outcome { epoch, initialized, refused, fenced_by } = outcome;
         let group_epoch = group.epochs.group;
-        // Ignore the answer for partitions that have been asked about again since.
-        let initialized = group.volatile.calls.answered(begun, epoch, group_epoch);
+        // Record the answer, and keep only the partitions that have not been asked about again
+        // since.
+        let initialized = group.volatile.calls.answered(initialized, epoch, group_epoch);
         let refused = group.volatile.calls.answered(refused, epoch, group_epoch);
 
         let before = group.specific.states.clone();

@@ -43,7 +43,7 @@ impl GroupMachine {
         step: &Step,
     ) -> Result<&mut ShareGroup, ApiError> {
         let group = self.empty_share_group(group_id)?;
-        if group.volatile.calls.are_open(step.now) {
+        if group.volatile.calls.may_be_in_flight(step.now) {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }
         Ok(group)
@@ -126,7 +126,7 @@ impl GroupMachine {
 
         // The request carries the group's epoch. If an earlier request for one of these partitions
         // had the same epoch, raise it, so that the two cannot be mistaken for each other.
-        if group.was_asked_about(&to_initialize) {
+        if group.was_requested_in_this_epoch(&to_initialize) {
             group.raise_epoch(group.epochs.group.saturating_add(1), step);
         }
         let initialize = Some(group.request_initialization(to_initialize, starts, step));

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::checks::{check_tasks, claims_only, read_offsets, sender};
+use super::checks::{check_tasks, read_offsets, reports_only_assigned, sender};
 use super::configure::{ConfiguredTopology, configure};
 use super::heartbeat::Inputs;
 use super::protocol::{StreamsGroup, TaskOffsets};
@@ -41,7 +41,8 @@ impl StreamsGroup {
         }
         // Check the member's id and epoch. `replaced` is the earlier id of a static member that
         // returns under a new one.
-        let replaced = self.check_sender(sender, |assigned| claims_only(request, assigned))?;
+        let replaced =
+            self.check_sender(sender, |assigned| reports_only_assigned(request, assigned))?;
 
         // Choose between the group's topology and the request's. Then *configure* it: fit it to the
         // existing topics, to find its tasks and its missing internal topics. The group's last

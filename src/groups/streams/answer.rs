@@ -30,6 +30,7 @@ pub(super) struct Outcome<'a> {
 }
 
 /// Builds the response to a heartbeat, with the internal topics that must still be created.
+/// `outcome.before` is the member as it was before this heartbeat.
 ///
 /// An *endpoint* is the address at which a member serves interactive queries. If this member's
 /// endpoint or the partitions behind it have changed, the group's endpoint epoch is raised, so that
@@ -45,8 +46,7 @@ pub(super) fn answer(
     let member = group.member(&request.member_id)?;
     let has_tasks_changed = member.current.assigned != outcome.before.current.assigned;
     let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
-    // `outcome.before` is the member before this heartbeat, and `is_replaced` means that it has
-    // just taken over from an earlier static member.
+    // `is_replaced` means that the member has just taken over from an earlier static member.
     let serves_other_partitions =
         (has_tasks_changed || outcome.is_replaced) && member.profile.endpoint.is_some();
     if has_new_endpoint || serves_other_partitions {
@@ -72,8 +72,8 @@ pub(super) fn answer(
     // The assignment is sent on a join and after a change. It is also sent again if the member reports tasks that
     // differ from those of its epoch, which means that a response was lost.
     let assigned = &member.current.assigned;
-    let is_behind = owned(request).is_some_and(|reported| !assigned.equals(&reported));
-    if request.member_epoch == 0 || has_tasks_changed || is_behind {
+    let has_lost_response = owned(request).is_some_and(|reported| !assigned.equals(&reported));
+    if request.member_epoch == 0 || has_tasks_changed || has_lost_response {
         response.active_tasks = Some(task_ids(assigned.active.keys()));
         response.standby_tasks = Some(task_ids(&assigned.standby));
         response.warmup_tasks = Some(task_ids(&assigned.warmup));

@@ -85,7 +85,7 @@ fn check_changelogs(topology: &Topology) -> Result<(), ApiError> {
 }
 
 /// Whether the request reports the member's tasks, and all of them are `assigned`.
-pub(super) fn claims_only(
+pub(super) fn reports_only_assigned(
     request: &StreamsGroupHeartbeatRequest,
     assigned: &AssignedTasks,
 ) -> bool {

@@ -213,22 +213,28 @@ impl StreamsGroup {
             self.volatile.shutdown = None;
         }
         if let Some(old) = &checked.replaced {
-            // A static member has returned under a new id. The closure is for further records that
-            // a protocol must move to that id, and a streams group has none.
+            // A static member has returned under a new id. The last argument moves a protocol's own
+            // records to that id, and a streams group has no such records.
             self.replace(old, &member_id, step, |_, _| {});
         }
 
         let before = self.member_or_new(&member_id);
         let was_empty = self.members.is_empty();
         // Store what the member reports about itself, which may call for a new assignment.
-        let must_assign = self.update_profile(&before, heartbeat, step);
+        let needs_new_epoch = self.update_profile(&before, heartbeat, step);
         if !self.has_topology(&checked.topology) {
             self.write_topology(checked.topology, &mut step.out.records);
         }
         if let Some(offsets) = checked.offsets {
             self.volatile.offsets.insert(member_id.clone(), offsets);
         }
-        self.raise_epoch_if(must_assign, checked.configured, checked.metadata_hash, inputs, step);
+        self.raise_epoch_if(
+            needs_new_epoch,
+            checked.configured,
+            checked.metadata_hash,
+            inputs,
+            step,
+        );
 
         // The first member waits for others, so that tasks are not assigned and then moved at once.
         let delay_ms = Millis::from(inputs.settings.initial_rebalance_delay_ms.value);
@@ -285,6 +291,7 @@ impl StreamsGroup {
         step: &mut Step,
     ) {
         // The topology counts as validated only if all its topics exist, with the right sizes.
+        // Otherwise the epoch is -1.
         let validated_topology_epoch = match &self.specific.topology {
             Some(topology) if configured.problem.is_none() => topology.epoch,
             _ => -1,

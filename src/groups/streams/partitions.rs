@@ -69,32 +69,35 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
 
     // Visit the subtopologies in passes, as Kafka does. When a topic gets its count, its readers
     // are visited again: later in this pass if they come after the writer, and otherwise in the
-    // next. `round` has the subtopologies that remain in this pass, and `next` those of the next.
-    let mut round: BTreeSet<usize> = (0..subtopologies.len()).collect();
-    let mut next = BTreeSet::new();
+    // next. `this_pass` has the subtopologies that remain in this pass, and `next_pass` those of
+    // the next.
+    let mut this_pass: BTreeSet<usize> = (0..subtopologies.len()).collect();
+    let mut next_pass = BTreeSet::new();
     let mut is_done = vec![false; subtopologies.len()];
 
-    while !round.is_empty() {
-        while let Some(index) = round.pop_first() {
+    while !this_pass.is_empty() {
+        while let Some(index) = this_pass.pop_first() {
             let subtopology = subtopologies[index];
             if is_done[index] {
                 continue;
             }
             // Skip a subtopology for now if the size of none of its inputs is known.
-            let Some(most) = most_partitions(subtopology, image, &counts) else { continue };
+            let Some(largest_input) = most_partitions(subtopology, image, &counts) else {
+                continue;
+            };
             is_done[index] = true;
 
             for sink in &subtopology.repartition_sink_topics {
                 if counts.contains_key(sink) {
                     continue;
                 }
-                counts.insert(sink.clone(), most);
+                counts.insert(sink.clone(), largest_input);
                 let readers = readers.get(sink.as_str()).into_iter().flatten().copied();
-                round.extend(readers.clone().filter(|&reader| reader > index));
-                next.extend(readers.filter(|&reader| reader <= index));
+                this_pass.extend(readers.clone().filter(|&reader| reader > index));
+                next_pass.extend(readers.filter(|&reader| reader <= index));
             }
         }
-        std::mem::swap(&mut round, &mut next);
+        std::mem::swap(&mut this_pass, &mut next_pass);
     }
 
     const PREFIX: &str = "The size of a repartition topic cannot be derived";

@@ -189,13 +189,13 @@ impl Protocol for Streams {
         out.extend([records::metadata(group_id, None), records::topology(group_id, None)]);
     }
 
-    /// Applies a record of a streams group, written at the time `written`, while the log is loaded.
-    /// Returns false if it is the group's tombstone.
+    /// Applies a record of a streams group, written at the time `written_at`, while the log is
+    /// loaded. Returns false if it is the group's tombstone.
     fn replay(
         group: &mut StreamsGroup,
         key: GroupKey,
         value: Option<GroupValue>,
-        written: Millis,
+        written_at: Millis,
     ) -> bool {
         match (key, value) {
             (_, Some(GroupValue::StreamsGroupMetadata(value))) => {
@@ -214,7 +214,7 @@ impl Protocol for Streams {
                     Basis { validated_topology_epoch: value.validated_topology_epoch, configs };
                 // The whole record is kept, for the fields that only Kafka uses.
                 group.specific.stored = value;
-                group.changed_at = written;
+                group.changed_at = written_at;
             }
             (GroupKey::StreamsGroupMetadata(_), None) => return false,
             (_, Some(GroupValue::StreamsGroupTopology(value))) => {
