@@ -45,9 +45,9 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     match prepare(image, &parsed) {
         // `--configure` has only written the files.
         Ok(None) => 0,
-        // `first` is what the node needs if it formats its log directories itself.
-        Ok(Some((config, first, loggers))) => {
-            server_start::serve(config, first, &startup_log_filter(&loggers), move |_| {
+        // `first_start` is what the node needs if it formats its log directories itself.
+        Ok(Some((config, first_start, loggers))) => {
+            server_start::serve(config, first_start, &startup_log_filter(&loggers), move |_| {
                 // Once the node is ready, apply the log levels from the container's variables.
                 logging::change(loggers.iter().map(|(name, level)| (&**name, Some(&**level))));
             })
@@ -205,9 +205,10 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
     // Without that setting, the node formats itself if it has a dynamic quorum, and must ask other
     // nodes before it can format.
     let has_peers = has_peers(image, &config, start, cluster_id.is_some());
-    let is_implied =
+    let is_auto_format_implied =
         !has_auto_format_setting && has_peers && config.controller_quorum_voters().is_empty();
-    if !is_implied && !config.controller_quorum_auto_format_enable() {
+    let formats_itself = is_auto_format_implied || config.controller_quorum_auto_format_enable();
+    if !formats_itself {
         format(image, &config, start)?;
         return Ok((config, FirstStart::default()));
     }
@@ -231,7 +232,8 @@ fn first_start(image: Image, config: Config, start: &Start) -> Result<(Config, F
     }
 
     let first = FirstStart {
-        // A default id is only for a new node. A formatted one must match only an id that is given.
+        // The default id is only for a new node. A node that is formatted already is compared only
+        // with an id that the operator has given.
         cluster_id: if is_new { cluster_id } else { start.cluster_id.clone() },
         controllers: voters.into_iter().map(|voter| (voter.host, voter.port)).collect(),
         users: start.users.clone(),
@@ -263,25 +265,28 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
     let stored = stored_cluster(config)?;
     let is_new = stored.is_none();
     // The cluster's id is the one that is given, or else the stored one, or else the default.
-    let id = start.cluster_id.clone().or(stored).or_else(|| start.new_cluster_id.clone());
-    if id.is_none() && image == Image::Confluent {
+    let cluster_id = start.cluster_id.clone().or(stored).or_else(|| start.new_cluster_id.clone());
+    if cluster_id.is_none() && image == Image::Confluent {
         return Err(Error::Config(
             "CLUSTER_ID is missing: `vltava storage random-uuid` makes one, for all nodes of the cluster".to_owned(),
         ));
     }
 
-    let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
+    let is_dynamic_controller =
+        config.is_controller() && config.controller_quorum_voters().is_empty();
     let now = Clock::System.now();
     let formatted = match &start.initial_controllers {
         // The initial controllers are named.
-        Some(voters) if is_dynamic && is_new => parse_voters(voters).and_then(|voters| {
-            let mut request = Request::new(config, id.unwrap_or_default(), now);
-            request.initial_voters = Some(voters);
-            request.scram = start.users.clone();
-            request.run(&Disk, &mut std::io::sink())
-        }),
+        Some(voters) if is_dynamic_controller && is_new => {
+            parse_voters(voters).and_then(|voters| {
+                let mut request = Request::new(config, cluster_id.unwrap_or_default(), now);
+                request.initial_voters = Some(voters);
+                request.scram = start.users.clone();
+                request.run(&Disk, &mut std::io::sink())
+            })
+        }
         // The bootstrap servers name another controller, whose cluster this one must join.
-        _ if is_dynamic && is_new && !is_alone(config) => {
+        _ if is_dynamic_controller && is_new && !is_alone(config) => {
             if !config.controller_quorum_auto_join_enable() {
                 return Err(Error::Config(
                     "controller.quorum.bootstrap.servers has another address than that of this controller, and each \
@@ -291,18 +296,18 @@ fn format(image: Image, config: &Config, start: &Start) -> Result<(), Error> {
                         .to_owned(),
                 ));
             }
-            let id = id.ok_or_else(|| {
+            let cluster_id = cluster_id.ok_or_else(|| {
                 Error::Config(
                     "a controller that joins a cluster needs its id: set KAFKA_CLUSTER_ID"
                         .to_owned(),
                 )
             })?;
-            let mut request = Request::new(config, id, now);
+            let mut request = Request::new(config, cluster_id, now);
             request.ignore_formatted = true;
             request.run(&Disk, &mut std::io::sink())
         }
         // A broker, a static voter, a single controller, or a node that has run before.
-        _ => format_with_users(config, id.as_deref(), start.users.clone(), now).map(drop),
+        _ => format_with_users(config, cluster_id.as_deref(), start.users.clone(), now).map(drop),
     };
     formatted.map_err(|failure| Error::Config(failure.to_string()))
 }

@@ -184,12 +184,12 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
     settings.extend(options.advertised.iter().flat_map(|advertised| advertised.registry(registry)));
 
     let mut users = Vec::new();
-    let mut client = None;
+    let mut client_file = None;
     let mut security_settings = Vec::new();
     if options.secure {
         let secured = dev_secure::prepare(&options.dir, options.port, controller_port)?;
         users = vec![secured.user];
-        client = Some(secured.client);
+        client_file = Some(secured.client);
         security_settings = secured.settings;
     }
 
@@ -212,7 +212,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
 
     vltava_node::format::format_with_users(&config, None, users, Clock::System.now())
         .map_err(|failure| Error::Config(failure.to_string()))?;
-    Ok((config, client))
+    Ok((config, client_file))
 }
 
 /// Loads the configuration from `overrides`, and adds the settings that those and an existing data
@@ -314,7 +314,8 @@ fn advice(error: &Error) -> &'static str {
 /// for. `client_file` has the client settings of a secure node.
 fn welcome(running: &vltava_node::Running, options: &Options, client_file: Option<&Path>) {
     let address = running.broker_address();
-    let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
+    let metrics_address =
+        running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();
     let console = running.console_url().unwrap_or("off");
     let registry = running.registry_url().unwrap_or("off");
@@ -330,10 +331,11 @@ fn welcome(running: &vltava_node::Running, options: &Options, client_file: Optio
     });
 
     // Record the addresses and the login, so that the tools find this node without options.
-    let settings =
+    let client_settings =
         client_file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-    let login = settings.clone() + &client_file.map(dev_secure::registry_login).unwrap_or_default();
-    offer(&options.dir, &address, running.registry_url(), &login, Some(&status));
+    let login =
+        client_settings.clone() + &client_file.map(dev_secure::registry_login).unwrap_or_default();
+    offer(&options.dir, &address, running.registry_url(), &login, Some(&metrics_address));
 
     let for_containers = options
         .advertised
@@ -345,7 +347,10 @@ fn welcome(running: &vltava_node::Running, options: &Options, client_file: Optio
          data directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
     if let Some(client_file) = client_file {
-        say(&format!("clients need these settings, from {}:\n{settings}\n", client_file.display()));
+        say(&format!(
+            "clients need these settings, from {}:\n{client_settings}\n",
+            client_file.display()
+        ));
         say(&dev_secure::console_login(client_file));
     }
 
@@ -357,8 +362,11 @@ fn welcome(running: &vltava_node::Running, options: &Options, client_file: Optio
     // The example commands name the node explicitly, because the terminal in which they are run may
     // have another profile, or be in the folder of another project.
     let cluster_options = format!(" -b {address}{config_option}");
-    let node_options =
-        if status.is_empty() { cluster_options.clone() } else { format!(" --address {status}") };
+    let node_options = if metrics_address.is_empty() {
+        cluster_options.clone()
+    } else {
+        format!(" --address {metrics_address}")
+    };
 
     // `--hello` creates the example topic. Without it, the next steps begin with creating that.
     let creates_topic = !options.hello;

@@ -179,9 +179,9 @@ fn home(dir: &Path) -> PathBuf {
 /// nodes, which are not started yet. Only the first one runs the console and the schema registry.
 fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
     let home = home(&options.dir);
-    let (brokers, controllers) = ports(options.port, options.nodes)?;
+    let (broker_ports, controller_ports) = ports(options.port, options.nodes)?;
     let voters: Vec<_> = (1..=options.nodes.min(CONTROLLERS_MAX))
-        .zip(&controllers)
+        .zip(&controller_ports)
         .map(|(id, port)| format!("{id}@127.0.0.1:{port}"))
         .collect();
     // These two ports must be known before the first node starts, so 0 is resolved to a free port.
@@ -190,13 +190,13 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
 
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
-    for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
+    for ((id, broker_port), controller_port) in (1..).zip(&broker_ports).zip(&controller_ports) {
         let dir = home.join(format!("node-{id}"));
         std::fs::create_dir_all(&dir)?;
         let dir = dir.canonicalize()?;
         let file = dir.join("server.properties");
 
-        let mut settings = node_settings(id, *broker, *controller, options.nodes);
+        let mut settings = node_settings(id, *broker_port, *controller_port, options.nodes);
         settings.push(format!("controller.quorum.voters={}", voters.join(",")));
         settings.push(format!("log.dirs={}", dir.join("data").display()));
         settings.extend(dev::table_settings(&home.canonicalize()?));
@@ -226,16 +226,16 @@ fn prepare(options: &Options) -> Result<Vec<Member>, Error> {
         let formatted = format_if_new(&config, cluster_id.as_deref(), Clock::System.now());
         cluster_id = Some(formatted.map_err(|failure| Error::Config(failure.to_string()))?);
 
-        let address = format!("127.0.0.1:{broker}");
-        let console = url(config.console_listener(), config.console_security_protocol());
-        let registry =
+        let address = format!("127.0.0.1:{broker_port}");
+        let console_url = url(config.console_listener(), config.console_security_protocol());
+        let registry_url =
             url(config.schema_registry_listener(), config.schema_registry_security_protocol());
         members.push(Member {
             id,
             dir,
             address,
-            console,
-            registry,
+            console: console_url,
+            registry: registry_url,
             process: None,
             logs_here: options.log,
         });
@@ -387,14 +387,14 @@ fn welcome(members: &[Member], options: &Options) -> String {
     let program = dev::program();
     let bootstrap = addresses(members);
     let nodes: String = members.iter().map(Member::line).collect();
-    let console = members.iter().find_map(|member| member.console.as_deref());
-    let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
+    let console_url = members.iter().find_map(|member| member.console.as_deref());
+    let console = console_url.map(|url| format!("console: {url}\n")).unwrap_or_default();
     let registry = members.iter().find_map(|member| member.registry.as_deref());
     let client_settings = "";
     let metrics_address = None;
     dev::offer(&home(&options.dir), &bootstrap, registry, client_settings, metrics_address);
 
-    let cluster = format!(" -b {bootstrap}");
+    let cluster_option = format!(" -b {bootstrap}");
     let for_containers = options
         .advertised
         .as_ref()
@@ -407,10 +407,10 @@ vltava is running: {bootstrap}
 {console}{registry}{for_containers}{nodes}data and logs: {}
 {COMMANDS}
 connect any Kafka client, or copy these to another terminal:
-  {program} cluster status{cluster}
-  {program} topics{cluster} --create --topic hello
-  echo world | {program} console-producer{cluster} --topic hello
-  {program} console-consumer{cluster} --topic hello --from-beginning
+  {program} cluster status{cluster_option}
+  {program} topics{cluster_option} --create --topic hello
+  echo world | {program} console-producer{cluster_option} --topic hello
+  {program} console-consumer{cluster_option} --topic hello --from-beginning
 ",
         home(&options.dir).display()
     )

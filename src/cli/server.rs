@@ -57,16 +57,17 @@ pub(super) fn serve(
 
 /// Starts logging, runs a node until it is told to stop, and returns the exit code.
 ///
-/// `first` has what a node that formats itself needs, `log` is the default log filter, and `ready` is
-/// called once the node serves. `advice` returns the text to print after the error that ends the node.
+/// `first_start` has what a node that formats itself needs, `log_filter` is the default log filter,
+/// and `ready` is called once the node serves. `advice` returns the text to print after the error
+/// that ends the node.
 pub(super) fn serve_with_advice(
     config: Config,
-    first: FirstStart,
-    log: &str,
+    first_start: FirstStart,
+    log_filter: &str,
     ready: impl FnOnce(&vltava_node::Running) + 'static,
     advice: fn(&Error) -> &'static str,
 ) -> i32 {
-    start_logging(log, config.logging_format() == "json");
+    start_logging(log_filter, config.logging_format() == "json");
     for note in config.notes() {
         tracing::info!("{note}");
     }
@@ -79,7 +80,7 @@ pub(super) fn serve_with_advice(
         tracing::warn!("requests are not traced: {error}");
     }
 
-    let outcome = vltava_node::run(config, first, Box::new(ready));
+    let outcome = vltava_node::run(config, first_start, Box::new(ready));
     #[cfg(feature = "otel")]
     vltava_observers::traces::stop();
     match outcome {

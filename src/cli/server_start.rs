@@ -28,15 +28,15 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 /// The lines go to standard output, as Kafka's do, and bypass the log, so that no level hides them.
 pub(super) fn serve(
     config: Config,
-    first: FirstStart,
-    log: &str,
+    first_start: FirstStart,
+    log_filter: &str,
     ready: impl FnOnce(&vltava_node::Running) + 'static,
 ) -> i32 {
     let as_json = config.logging_format() == "json";
     let id = config.node_id();
     let is_broker = config.is_broker();
 
-    let code = server::serve(config, first, log, move |running| {
+    let code = server::serve(config, first_start, log_filter, move |running| {
         ready(running);
         print_line(as_json, "Transitioning from RECOVERY to RUNNING");
         if is_broker {

@@ -23,7 +23,7 @@ const SEEDS_FOR_EACH: u64 = 1_000;
 #[derive(Default)]
 struct Options {
     /// The first seed.
-    first: u64,
+    first_seed: u64,
     /// The number of seeds.
     count: u64,
     steps: usize,
@@ -67,7 +67,7 @@ impl Options {
 
     /// The plan (seed and options) of simulation run `number`.
     const fn plan(&self, number: u64) -> Plan {
-        let seed = self.first.wrapping_add(number);
+        let seed = self.first_seed.wrapping_add(number);
         Plan { seed, steps: self.steps, is_loud: self.is_loud, planted: self.planted }
     }
 }
@@ -219,7 +219,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         };
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         match name {
-            "--seed" => options.first = number()?,
+            "--seed" => options.first_seed = number()?,
             "--seeds" => count = Some(number()?),
             "--steps" => options.steps = size(number()?),
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),

@@ -42,11 +42,10 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let names_node = has_option(arguments, &["--address", "--config", "-c"]);
     let names_cluster = has_option(arguments, &["-b", "--bootstrap-server", "--profile"])
         || (profiles::is_chosen() && !names_node);
-    // If nothing is named, a running `vltava dev` is meant. `dev_endpoint` is `None` if there is no
-    // such cluster to use, and `Some(None)` if it has no endpoint for monitoring.
-    let dev_endpoint = match profiles::dev::find_intended() {
+    // If nothing is named, a running `vltava dev` is meant, if there is one.
+    let dev = match profiles::dev::find_intended() {
         _ if names_node || names_cluster => None,
-        Ok(dev) => dev.map(|dev| dev.status),
+        Ok(dev) => dev,
         Err(why) => {
             // It is unclear which `vltava dev` is meant. An error in the options takes precedence.
             complain(&format!("vltava status: {}\n", parse(arguments).err().unwrap_or(why)));
@@ -56,16 +55,18 @@ pub(super) fn run(arguments: &[String]) -> i32 {
 
     // A dev cluster of several nodes offers no endpoint, and the default endpoint may be another
     // project's. So show the status of the cluster.
+    let dev_lacks_endpoint = dev.as_ref().is_some_and(|dev| dev.status.is_none());
     let implies_cluster =
-        dev_endpoint == Some(None) && (arguments.is_empty() || profiles::dev::running().len() > 1);
+        dev_lacks_endpoint && (arguments.is_empty() || profiles::dev::running().len() > 1);
     if names_cluster || implies_cluster {
         return super::dispatch("cluster", &[&["status".to_owned()], arguments].concat());
     }
 
     // The node's address comes from `--config` or `--address`, or else from that `vltava dev`.
+    let dev_endpoint = dev.and_then(|dev| dev.status);
     let options = match parse(arguments) {
         Ok(options) if options.config.is_some() => options,
-        Ok(options) => Options { address: options.address.or(dev_endpoint.flatten()), ..options },
+        Ok(options) => Options { address: options.address.or(dev_endpoint), ..options },
         Err(why) => {
             complain(&format!("vltava status: {why}\n{}", STATUS.help().usage()));
             return 2;

@@ -185,24 +185,24 @@ async fn gather(report: &mut Report, parsed: &Parsed, since: Millis) {
     let client_file = parsed.value("command-config");
     // The nodes that are in the report already, so that one with both roles is not added twice.
     let mut seen = nodes::Seen::default();
-    let mut controllers = parsed.value("controllers").map(str::to_owned);
+    let mut controller_addresses = parsed.value("controllers").map(str::to_owned);
     let to_controllers = false;
-    let brokers = connect(parsed.value("bootstrap-server"), to_controllers, client_file);
-    if let Some(mut brokers) = report.get("all that the brokers know", brokers).await {
+    let connecting = connect(parsed.value("bootstrap-server"), to_controllers, client_file);
+    if let Some(mut brokers) = report.get("all that the brokers know", connecting).await {
         cluster::gather(report, &mut brokers, since).await;
         nodes::gather(report, &mut brokers, &mut seen).await;
-        if controllers.is_none() {
+        if controller_addresses.is_none() {
             let others = nodes::other_controllers(&mut brokers, &seen);
-            controllers = report.get("the list of controllers", others).await.flatten();
+            controller_addresses = report.get("the list of controllers", others).await.flatten();
         }
     }
 
-    if controllers.is_some() {
+    if controller_addresses.is_some() {
         let to_controllers = true;
         let controller_file = parsed.value("controller-config").or(client_file);
-        let asking = connect(controllers.as_deref(), to_controllers, controller_file);
+        let connecting = connect(controller_addresses.as_deref(), to_controllers, controller_file);
         let what = "the controllers (see --controllers and --controller-config)";
-        if let Some(mut controllers) = report.get(what, asking).await {
+        if let Some(mut controllers) = report.get(what, connecting).await {
             nodes::gather(report, &mut controllers, &mut seen).await;
         }
     }

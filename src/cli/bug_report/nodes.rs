@@ -142,17 +142,20 @@ fn endpoint(node: &DescribeClusterBroker, settings: &[Setting]) -> Result<String
         listener.ok_or_else(|| format!("it has no {}", status::KEY))?;
     let host = if matches!(host, "" | "0.0.0.0" | "::") { &node.host } else { host };
 
-    // A node of `vltava dev` has recorded its real address.
+    // If the node was started by `vltava dev` on this machine, it has recorded its real address.
     let devs = profiles::dev::running();
     let same_dev = devs.iter().find(|dev| dev.brokers == host_port(&node.host, node.port));
     if let Some(address) = same_dev.and_then(|dev| dev.status.clone()) {
         return Ok(address);
     }
 
-    // The real port is unknown if the setting has port 0. A local address is of no use if the node
-    // runs elsewhere, or if a node of `vltava dev` on this machine has that port.
-    let is_taken = devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
-    if port == 0 || (is_local(host) && (is_taken || !is_local(&node.host))) {
+    // A local address leads to another process if the node runs elsewhere, or if a node of
+    // `vltava dev` on this machine has that port.
+    let is_port_of_dev_node =
+        devs.iter().any(|dev| dev.status == Some(host_port("127.0.0.1", port)));
+    let leads_elsewhere = is_local(host) && (is_port_of_dev_node || !is_local(&node.host));
+    let is_port_unknown = port == 0;
+    if is_port_unknown || leads_elsewhere {
         return Err(format!(
             "its endpoint {host}:{port} cannot be reached from this machine; add --metrics \
              HOST:PORT"

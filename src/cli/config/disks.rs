@@ -30,11 +30,11 @@ pub(super) fn check(
 ) -> bool {
     let directories = config.all_log_dirs();
     let mut formatted = Vec::new();
-    let mut empty = Vec::new();
+    let mut unformatted = Vec::new();
     for directory in &directories {
         match MetaProperties::read(&Disk, directory) {
             Ok(Some(properties)) => formatted.push((directory, properties)),
-            Ok(None) => empty.push(directory),
+            Ok(None) => unformatted.push(directory),
             Err(error) => findings.error(
                 format!("log.dirs: {error}"),
                 "make the file readable for the node, or bring it back from a backup",
@@ -42,10 +42,10 @@ pub(super) fn check(
         }
     }
     check_identity(config, &formatted, findings);
-    report_unformatted(config, file, &empty, !formatted.is_empty(), findings);
+    report_unformatted(config, file, &unformatted, !formatted.is_empty(), findings);
 
-    let running = directories.iter().find(|directory| machine.is_locked(&directory.join(LOCK)));
-    if let Some(directory) = running {
+    let locked = directories.iter().find(|directory| machine.is_locked(&directory.join(LOCK)));
+    if let Some(directory) = locked {
         findings.warning(
             format!(
                 "log.dirs: a process uses {} already, so ports that are taken are not reported",
@@ -57,7 +57,7 @@ pub(super) fn check(
 
     check_volumes(&directories, machine, findings);
     check_clock(&formatted, machine, findings);
-    running.is_some()
+    locked.is_some()
 }
 
 /// Checks that all directories belong to this node, and to one cluster.
@@ -91,16 +91,17 @@ fn check_identity(
     }
 }
 
-/// Reports each directory in `empty`, which has no `meta.properties`, with the command that formats
-/// it, unless the node formats it itself. `has_others` says whether another directory is formatted.
+/// Reports each directory in `unformatted`, which has no `meta.properties`, with the command that
+/// formats it, unless the node formats it itself. `has_formatted_directory` says whether another
+/// directory is formatted.
 fn report_unformatted(
     config: &Config,
     file: &str,
-    empty: &[&PathBuf],
-    has_others: bool,
+    unformatted: &[&PathBuf],
+    has_formatted_directory: bool,
     findings: &mut Findings,
 ) {
-    for directory in empty {
+    for directory in unformatted {
         // Kafka reads the configuration file as Latin-1, and so garbles a name with other characters
         // than ASCII. If the data is in a directory of that garbled name, do not advise formatting.
         if let Some(advice) = misread::advice(&Disk, directory) {
@@ -115,7 +116,7 @@ fn report_unformatted(
         let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
         // The command differs for a further disk of a node, for a controller of a dynamic quorum, and
         // for any other new node.
-        let format = if has_others {
+        let format = if has_formatted_directory {
             format!(
                 "vltava storage format -t CLUSTER_ID --ignore-formatted --no-initial-controllers -c {file}"
             )

@@ -127,18 +127,18 @@ impl Host for System {
         let is_readable =
             file.len().is_ok() && file.read_at(&mut [0], 0).is_ok_and(|read| read == 1);
 
-        let mut lacks = Vec::new();
+        let mut missing_features = Vec::new();
         if !has_links {
-            lacks.push(Lack::HardLinks);
+            missing_features.push(Lack::HardLinks);
         }
         if ignores_case {
-            lacks.push(Lack::Case);
+            missing_features.push(Lack::Case);
         }
         // NFS and FUSE only pretend to remove an open file, and keep it under a hidden name.
         if !is_readable || count_hidden_files(directory)? > hidden_before {
-            lacks.push(Lack::RemovingOpenFiles);
+            missing_features.push(Lack::RemovingOpenFiles);
         }
-        Ok(lacks)
+        Ok(missing_features)
     }
 
     fn may_write(&self, directory: &Path) -> bool {

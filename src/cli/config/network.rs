@@ -80,7 +80,8 @@ fn bind_problem(
     };
     // Of a host's addresses, prefer IPv4, as Java and the node do. The wildcard addresses keep their
     // order, with IPv6 first.
-    addresses.sort_by_key(|address| !address.is_ipv4() && !address.is_unspecified());
+    let goes_last = |address: &IpAddr| address.is_ipv6() && !address.is_unspecified();
+    addresses.sort_by_key(goes_last);
     let Some(first) = addresses.first() else {
         return Some((
             format!("{host} has no address"),
@@ -156,10 +157,10 @@ pub(super) fn check_advertised_hosts(config: &Config, machine: &dyn Host, findin
         advertised.extend(config.advertised_controller_listeners());
     }
 
-    let mut seen = BTreeSet::new();
+    let mut checked_hosts = BTreeSet::new();
     for listener in advertised {
-        let is_unnamed = matches!(&*listener.host, "" | "0.0.0.0");
-        let host = if is_unnamed { machine.own_name() } else { listener.host.clone() };
+        let is_wildcard = matches!(&*listener.host, "" | "0.0.0.0");
+        let host = if is_wildcard { machine.own_name() } else { listener.host.clone() };
         let name = &listener.name;
         if is_loopback(&host) {
             let cause = format!(
@@ -172,8 +173,8 @@ pub(super) fn check_advertised_hosts(config: &Config, machine: &dyn Host, findin
             } else {
                 findings.warning(cause, format!("if clients run on other machines, {remedy}"))
             }
-        } else if seen.insert(host.clone()) && machine.addresses(&host).is_empty() {
-            let origin = if is_unnamed { " (the name of this machine)" } else { "" };
+        } else if checked_hosts.insert(host.clone()) && machine.addresses(&host).is_empty() {
+            let origin = if is_wildcard { " (the name of this machine)" } else { "" };
             findings.error(
                 format!("advertised.listeners: {name} is {host}{origin}, which does not resolve here"),
                 "write a name or an address that clients and nodes can resolve, or add it to DNS or /etc/hosts",

@@ -58,19 +58,19 @@ fn check_certificates(
     findings: &mut Findings,
 ) {
     if let Some(soonest) = server.first_to_end() {
-        let days = (soonest.ends_at_ms - machine.now()).div_euclid(DAY_MS);
+        let days_left = (soonest.ends_at_ms - machine.now()).div_euclid(DAY_MS);
         let subject = soonest.subject;
         let end = soonest.end;
         let remedy = "renew it: the node takes a changed file without a restart";
-        if days < 0 {
+        if days_left < 0 {
             findings.error(
                 format!("{listener}: the certificate of {subject} has expired on {end}"),
                 remedy,
             );
-        } else if days < SOON_DAYS {
+        } else if days_left < SOON_DAYS {
             findings.warning(
                 format!(
-                    "{listener}: the certificate of {subject} expires in {days} days, on {end}"
+                    "{listener}: the certificate of {subject} expires in {days_left} days, on {end}"
                 ),
                 remedy,
             );

@@ -218,7 +218,8 @@ impl TestCluster {
         let running: Vec<_> =
             self.nodes.iter().filter(|node| node.is_running()).map(|node| node.id).collect();
         // First, each node must serve, which it shows by answering the question "serve". The wait
-        // for that is cut short from time to time, to notice a node that died.
+        // for that is cut short from time to time, to notice a node that died. `until` repeats its
+        // closure as long as that returns `Ok(None)`, as it does here after a timeout.
         for &id in &running {
             until(async || {
                 self.check_alive(&running)?;

@@ -108,41 +108,42 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
 
     // Port 0 asks for any free port.
     let mut ports = Ports::default();
-    let clients = (0..count)
+    let client_ports = (0..count)
         .map(|index| ports.reserve(if options.port == 0 { 0 } else { options.port + index }))
         .collect::<Result<Vec<_>, _>>()?;
-    let controllers =
+    let controller_ports =
         (0..count.min(CONTROLLERS_MAX)).map(|_| ports.reserve(0)).collect::<Result<Vec<_>, _>>()?;
     let voters = (1..)
-        .zip(&controllers)
+        .zip(&controller_ports)
         .map(|(id, port): (u16, _)| format!("{id}@127.0.0.1:{port}"))
         .collect::<Vec<_>>()
         .join(",");
 
     // With `--advertise`, each node gets a further listener, for clients in containers. It is bound
     // to that host if it is an address of this machine, and else to all addresses.
-    let host = options.advertise.as_deref();
-    let bound = host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
+    let advertised_host = options.advertise.as_deref();
+    let bind_address = advertised_host.map_or(Ok(Ipv4Addr::LOCALHOST), bound_for)?;
 
     let mut nodes = Vec::new();
     let mut registry = None;
     let mut advertised_registry = None;
-    for (id, port) in (1..=count).zip(clients) {
+    for (id, port) in (1..=count).zip(client_ports) {
         let address = format!("127.0.0.1:{port}");
         let internal_address = format!("127.0.0.1:{}", ports.reserve(0)?);
         let mut listeners =
             format!("listeners=PLAINTEXT://{address},{INTERNAL_LISTENER}://{internal_address}");
         let mut settings = defaults(id, count, options);
         let mut advertised = None;
-        if let Some(host) = host {
-            let port = ports.reserve_at(bound, 0)?;
+        if let Some(advertised_host) = advertised_host {
+            let port = ports.reserve_at(bind_address, 0)?;
             // `listeners` begins with `listeners=`, so this sets `advertised.listeners`.
-            settings.push(format!("advertised.{listeners},{ADVERTISED}://{host}:{port}"));
-            listeners = format!("{listeners},{ADVERTISED}://{bound}:{port}");
-            advertised = Some(format!("{host}:{port}"));
+            settings
+                .push(format!("advertised.{listeners},{ADVERTISED}://{advertised_host}:{port}"));
+            listeners = format!("{listeners},{ADVERTISED}://{bind_address}:{port}");
+            advertised = Some(format!("{advertised_host}:{port}"));
         }
 
-        settings.extend(match controllers.get(usize::from(id) - 1) {
+        settings.extend(match controller_ports.get(usize::from(id) - 1) {
             Some(port) => [
                 "process.roles=broker,controller".to_owned(),
                 format!("{listeners},CONTROLLER://127.0.0.1:{port}"),
@@ -153,13 +154,13 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
         settings.push(format!("controller.quorum.voters={voters}"));
         settings.push(format!("log.dirs={}/node-{id}/data", root.display()));
         if id == 1 {
-            let port = ports.reserve_at(bound, 0)?;
-            settings.push(format!("schema.registry.listener={bound}:{port}"));
+            let port = ports.reserve_at(bind_address, 0)?;
+            settings.push(format!("schema.registry.listener={bind_address}:{port}"));
         }
         let overrides =
             options.overrides.iter().filter(|setting| id == 1 || !is_for_first_node(setting));
         settings.extend(overrides.cloned());
-        if host.is_some() {
+        if advertised_host.is_some() {
             // The listener for containers gets the same security as that for local clients.
             settings.extend(same_security(&settings));
         }
@@ -173,7 +174,7 @@ pub(super) fn plan(options: &Options, count: u16, root: &Path) -> Result<Plan, E
             if registry.is_some() {
                 let port = config.schema_registry_listener().map(|(_, port)| port);
                 advertised_registry =
-                    url(host.zip(port), config.schema_registry_security_protocol());
+                    url(advertised_host.zip(port), config.schema_registry_security_protocol());
             }
         }
         nodes.push(NodePlan { address, internal_address, advertised, settings });

@@ -61,9 +61,9 @@ pub(super) async fn lead(
     let node = first_running(nodes)?;
     let target = vec![(topic_partition, Some(replicas.clone()))];
     let allows_factor_change = false;
-    let refused =
+    let refusals =
         partitions::reassign(&mut node.client(), target, allows_factor_change, TIMEOUT_MS).await;
-    if let Some((_, error)) = refused.map_err(failed)?.pop() {
+    if let Some((_, error)) = refusals.map_err(failed)?.pop() {
         return Err(failed(error));
     }
 

@@ -257,26 +257,28 @@ fn dependencies(text: &str) -> Result<String, Failure> {
 
     let name = name.trim();
     let level = level.trim();
-    let parsed: i16 = level
+    let level_number: i16 = level
         .parse()
         .map_err(|_| terse(format!("Invalid version format: {level} for feature {name}")))?;
 
     if name == METADATA_VERSION {
         let Some(version) = MetadataVersion::all(MetadataVersion::LATEST_TESTING)
-            .find(|version| version.level() == parsed)
+            .find(|version| version.level() == level_number)
         else {
-            return Err(terse(format!("Unknown metadata.version {parsed}")));
+            return Err(terse(format!("Unknown metadata.version {level_number}")));
         };
-        return Ok(format!("{name}={parsed} ({version}) has no dependencies."));
+        return Ok(format!("{name}={level_number} ({version}) has no dependencies."));
     }
 
     let Some(feature) = Feature::find(name) else {
         return Err(terse(format!("Unknown feature: {name}")));
     };
-    let Some(feature_level) = feature.level(parsed) else {
-        return Err(terse(format!("Feature level {parsed} is not supported for feature {name}")));
+    let Some(feature_level) = feature.level(level_number) else {
+        return Err(terse(format!(
+            "Feature level {level_number} is not supported for feature {name}"
+        )));
     };
-    Ok(requirements(name, parsed, feature_level))
+    Ok(requirements(name, level_number, feature_level))
 }
 
 #[cfg(test)]

@@ -89,8 +89,9 @@ fn move_metadata(old_dir: &Path, new_dir: &Path) -> io::Result<()> {
 
     let old = old_dir.join(METADATA_LOG);
     let new = new_dir.join(METADATA_LOG);
-    // Copy the log, unless an earlier call has done that.
-    if !new.exists() || !is_copied(&old, &new)? {
+    // An earlier call may have copied the log before it was interrupted.
+    let is_copied_already = new.exists() && is_copied(&old, &new)?;
+    if !is_copied_already {
         // What formatting has put there may be replaced, but a log that was in use may not.
         if new.exists() && names(&new)?.iter().any(|name| name != FIRST_SNAPSHOT) {
             return Err(io::Error::other(

@@ -49,18 +49,17 @@ async fn check_reads(client: &mut Cluster) -> Result<(), Error> {
         let name = topic.name.as_deref().unwrap_or_default();
         // The setting, if any, by which the topic depends on something that was not saved.
         let mut values = topic_settings.get(name).into_iter().flatten();
-        let enabled =
-            values.find(
-                |(key, value)| {
-                    if *key == KEY { master_key(value).is_some() } else { is_true(value) }
-                },
-            );
-        let Some((key, value)) = enabled else { continue };
+        let dependency = values.find(|(key, value)| {
+            let is_encryption_key = *key == KEY;
+            if is_encryption_key { master_key(value).is_some() } else { is_true(value) }
+        });
+        let Some((key, value)) = dependency else { continue };
 
         for partition in &topic.partitions {
             let topic_partition = TopicPartition::new(name, partition.partition_index);
             let began = Instant::now();
-            // Retry a failed read: keys and stores may take a moment after the start.
+            // Retry a failed read: keys and stores may take a moment after the start. `until`
+            // repeats the closure as long as it returns `Ok(None)`.
             until(async || match read_first(client, &topic_partition).await {
                 Err(error) if began.elapsed() > READ_MAX => refuse(format!(
                     "the saved {topic_partition} has {key}={value}, and cannot be read. Give the copy the settings, master keys \

@@ -38,11 +38,12 @@ pub(super) fn check(root: &Path, dir: &Path, files: &Files) -> Result<(), Error>
 
     // Each log must reach its recovery point, up to which it was flushed. The metadata log must have
     // at least one record.
-    let flushed = recovery_points(&root.join(dir)).filter(|(_, offset)| *offset > 0);
-    for (name, offset) in flushed.chain([(format!("{METADATA_TOPIC}-0"), 1)]) {
+    let flushed = recovery_points(&root.join(dir)).filter(|(_, required_end)| *required_end > 0);
+    let metadata_log = (format!("{METADATA_TOPIC}-0"), 1);
+    for (name, required_end) in flushed.chain([metadata_log]) {
         let log = dir.join(name);
         require(files, &log.join("partition.metadata"))?;
-        if end_offsets.get(log.as_path()).is_none_or(|end| *end < offset) {
+        if end_offsets.get(log.as_path()).is_none_or(|end| *end < required_end) {
             return refuse(format!("{} lacks records", log.display()));
         }
     }
