@@ -52,7 +52,7 @@ struct Relay {
     /// When the first of the `due` threads was listed.
     due_since: Option<Instant>,
     /// The task that wakes them.
-    sender: Option<Waker>,
+    delivery_task: Option<Waker>,
 }
 
 impl Relay {
@@ -71,8 +71,8 @@ impl Relay {
             self.due.push(task.inbox.clone());
         }
         self.due_since.get_or_insert_with(Instant::now);
-        if let Some(sender) = self.sender.take() {
-            sender.wake();
+        if let Some(delivery_task) = self.delivery_task.take() {
+            delivery_task.wake();
         }
         true
     }
@@ -125,15 +125,20 @@ pub fn start() {
     let inbox = Arc::<Inbox>::default();
     // A guard. Dropping it delivers the outstanding wake-ups, and removes the thread's relay.
     let ending = Ending;
-    RELAY.set(Some(Relay { inbox: inbox.clone(), due: Vec::new(), due_since: None, sender: None }));
+    RELAY.set(Some(Relay {
+        inbox: inbox.clone(),
+        due: Vec::new(),
+        due_since: None,
+        delivery_task: None,
+    }));
 
-    // This task wakes the other threads, and never ends. It leaves its waker in `sender`, by which
-    // it is woken when a thread becomes due. Tokio runs it after the local tasks that are ready, so
-    // that their wake-ups go out together, and before the thread sleeps.
+    // This task wakes the other threads, and never ends. It leaves its waker in `delivery_task`, by
+    // which it is woken when a thread becomes due. Tokio runs it after the local tasks that are
+    // ready, so that their wake-ups go out together, and before the thread sleeps.
     tokio::spawn(poll_fn(|cx| {
         with_relay(|relay| {
             relay.send();
-            relay.sender = Some(cx.waker().clone());
+            relay.delivery_task = Some(cx.waker().clone());
         });
         Poll::<()>::Pending
     }));

@@ -89,7 +89,7 @@ struct Slot {
     /// The running child; taken when it is asked to stop, so that it is asked once.
     stop: Option<Incarnation>,
     /// The timer that ends the wait for the child to stop.
-    overdue: Option<SpawnHandle>,
+    stop_deadline_timer: Option<SpawnHandle>,
     /// The times of the child's recent restarts, if it has an intensity of its own.
     recent: VecDeque<Millis>,
     status: StatusTree,
@@ -192,7 +192,7 @@ impl Supervisor {
             state: State::Stopped,
             incarnation: 0,
             stop: None,
-            overdue: None,
+            stop_deadline_timer: None,
             recent: VecDeque::new(),
             removal: None,
         };
@@ -232,10 +232,10 @@ impl Supervisor {
             incarnation.stop.do_send(Stop);
         }
         let incarnation = slot.incarnation;
-        let overdue = ctx.run_later(slot.spec.stop_within, move |supervisor, ctx| {
+        let stop_deadline_timer = ctx.run_later(slot.spec.stop_within, move |supervisor, ctx| {
             supervisor.on_overdue(id, incarnation, ctx)
         });
-        slot.overdue = Some(overdue);
+        slot.stop_deadline_timer = Some(stop_deadline_timer);
     }
 
     /// Gives up waiting for an incarnation that has not stopped in time.
@@ -244,7 +244,7 @@ impl Supervisor {
         else {
             return;
         };
-        slot.overdue = None;
+        slot.stop_deadline_timer = None;
         if slot.state == State::Stopping {
             tracing::warn!(supervisor = %self.name, child = %slot.spec.name, "child has not stopped in time; going on without it");
             self.on_stopped(id, ctx);
@@ -269,7 +269,7 @@ impl Supervisor {
     fn stop_next_children(&mut self, ctx: &mut Context<Self>) {
         // During a shutdown, children that have stopped are removed from `slots`. So this loop
         // stays short however many children there were.
-        let mut stopping = 0;
+        let mut stopping_count = 0;
         let mut all_may_stop_together = true;
         let mut to_ask = Vec::new();
         for (&id, slot) in self.slots.iter().rev() {
@@ -279,10 +279,10 @@ impl Supervisor {
             }
             // The first live child found stops in any case. Another joins it only if it and all
             // those found so far are marked `together`.
-            if (stopping > 0 && !all_may_stop_together) || stopping == TOGETHER_MAX {
+            if (stopping_count > 0 && !all_may_stop_together) || stopping_count == TOGETHER_MAX {
                 break;
             }
-            stopping += 1;
+            stopping_count += 1;
             // A child that is stopping counts, but has been asked already.
             if slot.state == State::Running {
                 to_ask.push(id);
@@ -292,7 +292,7 @@ impl Supervisor {
         for id in to_ask {
             self.stop_child(id, ctx);
         }
-        if stopping == 0 {
+        if stopping_count == 0 {
             ctx.stop();
         }
     }
@@ -302,29 +302,29 @@ impl Supervisor {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.state = State::Stopped;
         slot.stop = None;
-        // Cancel the timer of the child's deadline.
-        if let Some(overdue) = slot.overdue.take() {
-            ctx.cancel_future(overdue);
+        if let Some(stop_deadline_timer) = slot.stop_deadline_timer.take() {
+            ctx.cancel_future(stop_deadline_timer);
         }
         slot.status.set_state(State::Stopped);
         // Make the child's handle point to no actor.
         (slot.spec.clear)();
 
-        // `removal` is set if somebody has asked to remove the child, and has the callers that wait
-        // for that. `ending` is set while the whole supervisor shuts down. In both cases the child
-        // will not start again, so `forget` drops its slot.
-        let removal = slot.removal.take();
-        if removal.is_some() {
+        // A child never starts again if somebody has asked to remove it, or if the whole supervisor
+        // shuts down. Its slot is then dropped.
+        let removal_waiters = slot.removal.take();
+        let is_being_removed = removal_waiters.is_some();
+        let is_shutting_down = self.ending.is_some();
+        if is_being_removed {
             self.status.remove(id);
         }
-        if removal.is_some() || self.ending.is_some() {
+        if is_being_removed || is_shutting_down {
             self.forget(id);
         }
-        for waiter in removal.into_iter().flatten() {
+        for waiter in removal_waiters.into_iter().flatten() {
             // The receiver may have been dropped.
             let _ = waiter.send(());
         }
-        if self.ending.is_some() {
+        if is_shutting_down {
             self.stop_next_children(ctx);
         }
     }

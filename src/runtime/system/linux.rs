@@ -163,7 +163,7 @@ impl System for Linux {
         // readings, and a changed start time would look like a restart.
         static BOOT: LazyLock<f64> = LazyLock::new(|| boot_seconds(&text("/proc/stat")));
         let stat = text("/proc/self/stat");
-        let traffic = text("/proc/self/io");
+        let io_counters = text("/proc/self/io");
         // The second field is the program's name in parentheses, which may itself contain spaces
         // and parentheses. So split after the last `)`. What follows is the third field of proc(5).
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -181,8 +181,8 @@ impl System for Linux {
                 .map(|(user, system)| user + system),
             threads: field(THREADS),
             start_seconds: seconds(START_TIME).map(|since_boot| *BOOT + since_boot),
-            read_bytes: value(&traffic, "read_bytes:").and_then(|bytes| bytes.parse().ok()),
-            written_bytes: value(&traffic, "write_bytes:").and_then(|bytes| bytes.parse().ok()),
+            read_bytes: value(&io_counters, "read_bytes:").and_then(|bytes| bytes.parse().ok()),
+            written_bytes: value(&io_counters, "write_bytes:").and_then(|bytes| bytes.parse().ok()),
             open_files: super::count_entries("/proc/self/fd"),
         }
     }
