@@ -31,7 +31,8 @@ pub(super) fn build_requests(
     for transaction in ending {
         let mut lacks_leader = false;
         for (topic, partitions) in &mut transaction.partitions {
-            // A partition goes on waiting only if it has no leader, or its leader is busy.
+            // Move each partition to the request for its leader. A partition stays in the list, and
+            // goes on waiting, only if it has no leader, or its leader is busy.
             partitions.retain(|partition| {
                 let Some(state) = image.topics.partition(topic, *partition) else { return false };
                 let Some(leader) = state.leader() else {

@@ -26,8 +26,8 @@ pub type OutcomeSink = Arc<dyn Fn(&str, Vec<Outcome>) + Send + Sync>;
 
 impl TransactionMachine {
     /// Sets the receiver of outcomes.
-    pub fn with_outcome_sink(mut self, keep: OutcomeSink) -> Self {
-        self.keep = Some(keep);
+    pub fn with_outcome_sink(mut self, outcome_sink: OutcomeSink) -> Self {
+        self.outcome_sink = Some(outcome_sink);
         self
     }
 
@@ -99,8 +99,8 @@ impl TransactionMachine {
     /// topics of that name to which the transaction may have written.
     fn note_outcomes(&mut self, deleted_ids: impl Fn(&str, &Transaction) -> Vec<TopicId>) {
         let mut outcomes = Vec::new();
-        // The callback `keep` stores the outcomes. It must know from which coordinator shard they
-        // come, and any transactional id of this shard tells it that.
+        // The sink that stores the outcomes must know from which coordinator shard they come. Any
+        // transactional id of this shard tells it that.
         let mut any_id = None;
         for id in self.ongoing.iter().chain(&self.preparing) {
             let Some(transaction) = self.transactions.get(id) else { continue };
@@ -115,7 +115,7 @@ impl TransactionMachine {
                 });
 
                 if transaction.status == Status::Ongoing {
-                    let is_newly_marked = self.incomplete.insert(id.clone());
+                    let is_newly_marked = self.with_deleted_topic.insert(id.clone());
                     if is_newly_marked {
                         tracing::warn!(transactional_id = &**id, %topic_id, "a transaction has lost a deleted topic, and cannot commit");
                     }
@@ -124,8 +124,8 @@ impl TransactionMachine {
             }
         }
 
-        if let Some((keep, id)) = self.keep.as_ref().zip(any_id) {
-            keep(id, outcomes);
+        if let Some((outcome_sink, id)) = self.outcome_sink.as_ref().zip(any_id) {
+            outcome_sink(id, outcomes);
         }
     }
 }

@@ -30,19 +30,22 @@ impl TransactionMachine {
         else {
             return Some(request);
         };
-        let Some((id, last)) = self.transactions.get_key_value(transactional_id.as_str()) else {
+        let Some((id, last_transaction)) =
+            self.transactions.get_key_value(transactional_id.as_str())
+        else {
             return Some(request);
         };
 
         // A request waits only for a short time after the last transaction's end was decided.
-        let wait = last.updated_ms..last.updated_ms.saturating_add(self.settings.early_wait_ms);
+        let waiting_period = last_transaction.updated_ms
+            ..last_transaction.updated_ms.saturating_add(self.settings.early_wait_ms);
         let is_full = self.early.get(id).is_some_and(|waiting| waiting.len() >= WAITING_MAX);
-        if !last.status.is_preparing() || !wait.contains(&now) || is_full {
+        if !last_transaction.status.is_preparing() || !waiting_period.contains(&now) || is_full {
             return Some(request);
         }
 
         // If the markers are not written in time, this timer refuses the waiting requests.
-        out.timers.push((Timer::Early(id.clone()), Some(wait.end)));
+        out.timers.push((Timer::Early(id.clone()), Some(waiting_period.end)));
         self.early.entry(id.clone()).or_default().push((ticket, request));
         None
     }
@@ -67,8 +70,9 @@ impl TransactionMachine {
                 // records so far are applied now. Each has the whole state of its id, so it does no
                 // harm that the shard applies them again later.
                 for record in &out.records[applied..] {
-                    // The offset, which is not known yet, is used only in log lines.
-                    self.apply(0, now, record);
+                    // The record's offset is used only in log lines.
+                    let unknown_offset = 0;
+                    self.apply(unknown_offset, now, record);
                 }
                 applied = out.records.len();
 

@@ -90,7 +90,8 @@ impl TransactionMachine {
         // effect, where it would otherwise get INVALID_TXN_STATE.
         let aborts_attempt =
             !bumps_epoch && !end.committed && self.is_attempt(transactional_id, current);
-        let (status, has_begun) = match verdict {
+        let is_empty_abort = matches!(verdict, Verdict::PrepareEmpty);
+        let status = match verdict {
             Verdict::Refused(ErrorCode::InvalidTxnState) if aborts_attempt => {
                 return TransactionReply::End(Ok(no_producer));
             }
@@ -107,7 +108,7 @@ impl TransactionMachine {
             }
             Verdict::AlreadyDone => return TransactionReply::End(Ok(no_producer)),
             Verdict::Prepare(Status::PrepareCommit)
-                if self.incomplete.contains(transactional_id) =>
+                if self.with_deleted_topic.contains(transactional_id) =>
             {
                 // One of the transaction's topics was deleted, so it must not commit. Both errors make a
                 // client abort and go on, but clients from before KIP-890 treat TRANSACTION_ABORTABLE as
@@ -121,17 +122,17 @@ impl TransactionMachine {
             Verdict::Prepare(status) => {
                 // A real transaction is ending, so an earlier attempt no longer matters.
                 self.attempted.remove(transactional_id);
-                (status, true)
+                status
             }
             // An abort without an open transaction only raises the epoch, which a switch forbids.
             Verdict::PrepareEmpty if self.is_held_for_switch => {
                 return refused(ErrorCode::ConcurrentTransactions);
             }
-            Verdict::PrepareEmpty => (Status::PrepareAbort, false),
+            Verdict::PrepareEmpty => Status::PrepareAbort,
         };
 
         let mut next = current.next(status, now);
-        if !has_begun {
+        if is_empty_abort {
             // The stored start time and partitions are not those of this empty transaction.
             next.started_ms = now;
             next.partitions.clear();
@@ -204,7 +205,7 @@ impl TransactionMachine {
             self.write(transactional_id, &complete, out)?;
         } else {
             // If the marker sender is busy, it gets the transaction with its next request instead.
-            self.offer(transactional_id, &next, out);
+            self.offer_to_marker_sender(transactional_id, &next, out);
         }
         Ok(Prepared::Producer((complete.producer_id, complete.producer_epoch)))
     }
@@ -213,7 +214,7 @@ impl TransactionMachine {
     /// sets the timer for the next check.
     pub(super) fn abort_timed_out(&mut self, now: Millis) -> Decision<Self> {
         let mut out = Decision::default();
-        let late: Vec<_> = self
+        let timed_out: Vec<_> = self
             .ongoing
             .iter()
             .filter(|id| {
@@ -223,14 +224,15 @@ impl TransactionMachine {
             .collect();
 
         let mut next_check = now + self.settings.abort_interval_ms;
-        for id in late {
+        for id in timed_out {
             if self.is_full(&out) {
                 next_check = now;
                 break;
             }
             // The abort raises the epoch, to fence the producer. If the epochs are exhausted, that
             // takes a new producer id. This is rare, so the first attempt passes none.
-            match self.abort_as_server(&id, None, now, &mut out) {
+            let fresh_id = None;
+            match self.abort_as_server(&id, fresh_id, now, &mut out) {
                 Ok(Prepared::Producer(_)) => {
                     info!(transactional_id = &*id, "transaction timed out and is aborted");
                 }

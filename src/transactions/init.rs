@@ -30,7 +30,7 @@ enum Next {
     /// Another epoch of the same producer id.
     Epoch {
         epoch: i16,
-        last: i16,
+        last_epoch: i16,
     },
     /// Another producer id, because the epochs of the old one are exhausted.
     Rotation,
@@ -86,9 +86,9 @@ impl TransactionMachine {
             Next::Refused(code) => return TransactionReply::Init(Err(code)),
             // The previous producer has an open transaction. Abort it, and make this one retry.
             Next::Fence => return self.fence(transactional_id, fresh_id, now, out),
-            Next::Epoch { epoch, last } if expected.is_some() || !is_from_before_link => {
+            Next::Epoch { epoch, last_epoch } if expected.is_some() || !is_from_before_link => {
                 next.producer_epoch = epoch;
-                next.last_producer_epoch = last;
+                next.last_producer_epoch = last_epoch;
             }
             // A fresh producer id is needed: the old one is from before the link, or its epochs are
             // exhausted (`Rotation`).
@@ -130,8 +130,9 @@ impl TransactionMachine {
 /// Decides which epoch a producer gets. `expected` is its current id and epoch if it recovers from
 /// an error (KIP-360), and `None` for a new producer.
 ///
-/// In the result, `last` is the epoch before the bump, by which a retry of a recovering producer's
-/// request is recognized later. A transactional id that is new here has `NO_PRODUCER_EPOCH`.
+/// In the result, `last_epoch` is the epoch before the bump, by which a retry of a recovering
+/// producer's request is recognized later. A transactional id that is new here has
+/// `NO_PRODUCER_EPOCH`.
 fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
     // Check for an ending transaction before checking the producer. The producer may already use
     // its next id, which becomes valid only when all markers are written.
@@ -163,15 +164,15 @@ fn next_producer(current: &Transaction, expected: Option<Producer>) -> Next {
 
     let raised = current.producer_epoch.saturating_add(1);
     match expected {
-        None => Next::Epoch { epoch: raised, last: NO_PRODUCER_EPOCH },
+        None => Next::Epoch { epoch: raised, last_epoch: NO_PRODUCER_EPOCH },
         Some((_, epoch))
             if current.producer_epoch == NO_PRODUCER_EPOCH || epoch == current.producer_epoch =>
         {
-            Next::Epoch { epoch: raised, last: current.producer_epoch }
+            Next::Epoch { epoch: raised, last_epoch: current.producer_epoch }
         }
         // A repeated request: the producer was given this epoch before.
         Some((_, epoch)) if epoch == current.last_producer_epoch => {
-            Next::Epoch { epoch: current.producer_epoch, last: current.last_producer_epoch }
+            Next::Epoch { epoch: current.producer_epoch, last_epoch: current.last_producer_epoch }
         }
         Some(_) => Next::Refused(ErrorCode::ProducerFenced),
     }

@@ -49,19 +49,19 @@ pub struct TransactionMachine {
     /// The ending transactions that the marker sender works on.
     pub(super) handed: BTreeSet<Arc<str>>,
     /// The marker sender's request for work, which waits here while there are no markers to send.
-    pub(super) sender: Option<Ticket>,
+    pub(super) waiting_sender: Option<Ticket>,
     /// The transactions beyond their time limit that need a fresh producer id to be aborted.
     pub(super) needing_producer_id: BTreeSet<Arc<str>>,
     /// The requests that wait for the markers of their producer's last transaction.
     pub(super) early: BTreeMap<Arc<str>, Vec<(Ticket, TransactionRequest)>>,
     /// The ids whose open transaction has lost a deleted topic.
-    pub(super) incomplete: BTreeSet<Arc<str>>,
+    pub(super) with_deleted_topic: BTreeSet<Arc<str>>,
     /// The ids whose producers have a transaction that could not begin here, because its topic was deleted.
     pub(super) attempted: BTreeSet<String>,
     /// Whether a switch keeps transactions from beginning.
     pub(super) is_held_for_switch: bool,
     pub(super) image: Arc<Image>,
-    pub(super) keep: Option<OutcomeSink>,
+    pub(super) outcome_sink: Option<OutcomeSink>,
 }
 
 impl TransactionMachine {
@@ -75,14 +75,14 @@ impl TransactionMachine {
             ongoing: BTreeSet::new(),
             preparing: BTreeSet::new(),
             handed: BTreeSet::new(),
-            sender: None,
+            waiting_sender: None,
             needing_producer_id: BTreeSet::new(),
             early: BTreeMap::new(),
-            incomplete: BTreeSet::new(),
+            with_deleted_topic: BTreeSet::new(),
             attempted: BTreeSet::new(),
             is_held_for_switch: switching::is_held_for_switch(image),
             image: Arc::new(image.clone()),
-            keep: None,
+            outcome_sink: None,
         }
     }
 
@@ -129,10 +129,11 @@ impl TransactionMachine {
             self.ongoing.insert(id.clone());
         } else {
             self.ongoing.remove(&id);
-            // These two sets are only about open transactions: those that have timed out but need a
-            // fresh producer id for the abort, and those that have lost a deleted topic.
+            // These two sets have only open transactions: those that have timed out but need a
+            // fresh producer id for the abort, and those that have written to a topic that was
+            // deleted.
             self.needing_producer_id.remove(&id);
-            self.incomplete.remove(&id);
+            self.with_deleted_topic.remove(&id);
         }
 
         if status.is_some_and(Status::is_preparing) {

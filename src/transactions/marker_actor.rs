@@ -95,7 +95,7 @@ type ShardKey = (PartitionId, LeaderEpoch);
 #[derive(Default)]
 struct ShardLink {
     /// Whether a request to the coordinator shard is in flight, or scheduled after a backoff.
-    has_request: bool,
+    has_request_in_flight: bool,
     /// Whether this actor has asked the shard before. The shard remembers the work that it has handed out.
     has_polled: bool,
     under_way: UnderWay,
@@ -130,7 +130,7 @@ impl MarkerSender {
         let led = self.spec.shards.led();
         self.links.retain(|(partition, epoch), link| {
             let leads = led.get(partition) == Some(epoch);
-            link.has_request &= leads;
+            link.has_request_in_flight &= leads;
             // Keep the entry while markers are in flight: a failed shard may restart in the same epoch, and if its
             // markers were sent twice, a late one could end the producer's next transaction.
             leads || !link.under_way.lock().is_empty()
@@ -161,15 +161,15 @@ impl MarkerSender {
         let Some(link) = self.links.get_mut(&shard) else { return };
         let (partition, leader_epoch) = shard;
         // Do not poll a shard that has left this node. If it comes back, `link_shards` polls it again.
-        if link.has_request || !self.spec.shards.leads_in(partition, leader_epoch) {
+        if link.has_request_in_flight || !self.spec.shards.leads_in(partition, leader_epoch) {
             return;
         }
-        link.has_request = true;
+        link.has_request_in_flight = true;
 
         // Limit the number of transactions whose markers are being written. Those that are held up,
         // such as by a partition without a leader, do not count, so they cannot block the others.
         let under_way = link.under_way.lock().len();
-        let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
+        let max = room_for_new_work(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
             // Too many transactions are in progress, so try again after a pause.
             let pause = BACKOFF.delay();
@@ -212,12 +212,13 @@ impl MarkerSender {
         };
 
         link.has_polled = true;
-        let mut fresh = markers;
+        let mut new_transactions = markers;
         // `insert` marks a transaction as in progress, and returns false if it was so already.
-        fresh.retain(|transaction| link.under_way.lock().insert(written(transaction)));
+        new_transactions.retain(|transaction| link.under_way.lock().insert(written(transaction)));
         let under_way = link.under_way.clone();
         let held_up = link.held_up.clone();
-        let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
+        let delivery =
+            Delivery::new(self.spec.clone(), shard, new_transactions, under_way, held_up);
 
         let deliveries = self.deliveries.clone();
         // The send cannot fail: the channel's receiver lives as long as this actor.
@@ -252,14 +253,14 @@ impl MarkerSender {
     /// Allows the next request to the shard.
     fn poll_again(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
         if let Some(link) = self.links.get_mut(&shard) {
-            link.has_request = false;
+            link.has_request_in_flight = false;
         }
         self.poll_shard(shard, ctx);
     }
 }
 
 /// How many more transactions a shard may hand out, given those under way and those of them that are held up.
-const fn room(under_way: usize, held_up: usize) -> usize {
+const fn room_for_new_work(under_way: usize, held_up: usize) -> usize {
     UNDER_WAY_MAX.saturating_sub(under_way.saturating_sub(held_up))
 }
 
@@ -415,9 +416,9 @@ impl Delivery {
             // Collect responses until the backoff has passed. Then count the transactions that are
             // held up, which the actor leaves out of its limit for new work. Once the backoff is
             // at its longest, those whose request is merely unanswered count as held up too.
-            let is_longest = backoff.is_longest();
+            let counts_unanswered = backoff.is_longest();
             self.await_answers(backoff.next_delay()).await;
-            self.count_waiting(without_leader, is_longest);
+            self.count_held_up(without_leader, counts_unanswered);
         }
     }
 
@@ -488,7 +489,7 @@ impl Delivery {
     }
 
     /// Counts the transactions that wait for a retry. With `is_late`, those awaiting a response also count as held up.
-    fn count_waiting(&mut self, without_leader: usize, is_late: bool) {
+    fn count_held_up(&mut self, without_leader: usize, is_late: bool) {
         let under_way = self.open.len();
         let waiting =
             self.open.iter().filter(|transaction| !transaction.partitions.is_empty()).count();
@@ -528,16 +529,16 @@ impl Delivery {
     /// final state it has not written are queued, to be reported again.
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // A panic in the reporting task ends the actor, like any panic in a delivery.
-        let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        let (answer, reported) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
 
-        // `done` are the transactions in the report. The shard hands out no transaction twice, so
-        // this actor must repeat a report that has failed. It must not repeat any other: before
+        // `reported` are the transactions in the report. The shard hands out no transaction twice,
+        // so this actor must repeat a report that has failed. It must not repeat any other: before
         // transaction version 2, the producer's next transaction has the same epoch, and a repeated
         // report would complete that transaction without its markers.
-        let again = match answer {
+        let to_repeat = match answer {
             Ok(TransactionReply::NotCompleted(not_completed)) => not_completed,
             // The shard's mailbox was full, or too few replicas are in sync.
-            Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => done,
+            Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => reported,
             Ok(_) => return,
             // The shard is gone. The shard that loads its log next will have all markers written
             // again, which does no harm.
@@ -547,12 +548,12 @@ impl Delivery {
             }
         };
 
-        tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
+        tracing::debug!(?self.shard, count = to_repeat.len(), "a report to a shard will be repeated");
         // Mark these transactions as in progress again: if a restarted shard hands them out, their markers must not be
         // written in parallel.
-        self.under_way.lock().extend(again.iter().cloned());
-        self.unreported.extend_from_slice(&again);
-        self.refused.extend(again);
+        self.under_way.lock().extend(to_repeat.iter().cloned());
+        self.unreported.extend_from_slice(&to_repeat);
+        self.refused.extend(to_repeat);
     }
 }
 

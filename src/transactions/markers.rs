@@ -2,9 +2,9 @@
 //! written.
 //!
 //! ```text
-//! preparing   ids whose end is decided and whose markers are missing, as the records say
-//! handed      those of them that the sender works on; cleared when a new sender asks
-//! sender      the ticket of its request, while there is nothing to do
+//! preparing       ids whose end is decided and whose markers are missing, as the records say
+//! handed          those of them that the sender works on; cleared when a new sender asks
+//! waiting_sender  the ticket of the sender's request, while there is nothing to do
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,39 +31,39 @@ impl TransactionMachine {
         max: usize,
         out: &mut Decision<Self>,
     ) {
-        if let Some(earlier) = self.sender.take() {
+        if let Some(earlier) = self.waiting_sender.take() {
             out.replies.push((earlier, TransactionReply::Done));
         }
         if afresh {
             self.handed.clear();
         }
 
-        let unassigned: Vec<Arc<str>> =
+        let to_hand_out: Vec<Arc<str>> =
             self.preparing.difference(&self.handed).take(max).cloned().collect();
         // The sender also fetches producer ids, for aborts of transactions whose epochs are exhausted.
         let needs_id = !self.needing_producer_id.is_empty();
-        if unassigned.is_empty() && !needs_id {
+        if to_hand_out.is_empty() && !needs_id {
             // There is no work. Keep the request's ticket, to answer it when there is some.
-            self.sender = Some(ticket);
+            self.waiting_sender = Some(ticket);
             return;
         }
 
-        let markers = unassigned
+        let markers = to_hand_out
             .iter()
             .filter_map(|id| Some(markers_for(id, self.transactions.get(id)?)))
             .collect();
-        self.handed.extend(unassigned);
+        self.handed.extend(to_hand_out);
         out.replies.push((ticket, markers_reply(markers, needs_id)));
     }
 
     /// Hands a newly decided commit or abort to the marker sender, if that is waiting for work.
-    pub(super) fn offer(
+    pub(super) fn offer_to_marker_sender(
         &mut self,
         transactional_id: &str,
         prepared: &Transaction,
         out: &mut Decision<Self>,
     ) {
-        let Some(ticket) = self.sender.take() else { return };
+        let Some(ticket) = self.waiting_sender.take() else { return };
         let id: Arc<str> = transactional_id.into();
         self.handed.insert(id.clone());
         out.replies.push((ticket, markers_reply(vec![markers_for(&id, prepared)], false)));
@@ -71,7 +71,7 @@ impl TransactionMachine {
 
     /// Asks the marker sender for a producer id, if that is waiting for work.
     pub(super) fn ask_for_id(&mut self, out: &mut Decision<Self>) {
-        if let Some(ticket) = self.sender.take() {
+        if let Some(ticket) = self.waiting_sender.take() {
             out.replies.push((ticket, markers_reply(Vec::new(), true)));
         }
     }
@@ -81,14 +81,14 @@ impl TransactionMachine {
     /// transactions whose state could not be written.
     pub(super) fn markers_written(
         &mut self,
-        written: &[Written],
+        reports: &[Written],
         now: Millis,
         out: &mut Decision<Self>,
     ) -> TransactionReply {
         // Without duplicates, so that no transaction is completed twice.
-        let written: BTreeSet<&Written> = written.iter().collect();
+        let reports: BTreeSet<&Written> = reports.iter().collect();
         let mut failed = Vec::new();
-        for report in written {
+        for report in reports {
             let Some(current) = self.transactions.get(&report.transactional_id) else { continue };
             let is_same_transaction = current.status.is_preparing()
                 && current.producer_id == report.producer_id

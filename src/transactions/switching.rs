@@ -101,6 +101,7 @@ impl TransactionMachine {
                 .filter(|status| status.may_expire())
                 .ok_or(ErrorCode::InvalidRequest)?;
 
+            // Compare with the state that the id has in this cluster, if any.
             match self.transactions.get(name.as_str()) {
                 // The id was imported before, and the producer may already have continued here.
                 Some(local)
