@@ -155,7 +155,7 @@ struct Search<'a> {
     is_for_tag: bool,
     /// Whether some pattern matches the resource, so that `allow.everyone.if.no.acl.found` does not
     /// apply.
-    covered: bool,
+    has_matching_pattern: bool,
     allow: Option<&'a Acl>,
     deny: Option<&'a Acl>,
 }
@@ -247,13 +247,14 @@ impl Authorizer {
     ) -> Rule<'a> {
         let is_for_tag = action.is_for_tag();
         // The default never allows reading a tag, so a tag counts as covered from the start.
-        let mut search = Search { is_for_tag, covered: is_for_tag, ..Search::default() };
+        let mut search =
+            Search { is_for_tag, has_matching_pattern: is_for_tag, ..Search::default() };
         if let Some(patterns) = acls.patterns(action.resource_type.code()) {
             search.check_matching_patterns(patterns, who, action);
         }
         match search {
             Search { deny: Some(acl), .. } | Search { allow: Some(acl), .. } => Rule::Acl(acl),
-            Search { covered: false, .. } if self.allow_everyone_if_no_acl_found => {
+            Search { has_matching_pattern: false, .. } if self.allow_everyone_if_no_acl_found => {
                 Rule::DefaultAllow
             }
             _ => Rule::DefaultDeny,
@@ -352,7 +353,7 @@ impl<'a> Search<'a> {
     /// `self.deny`. Returns `true` at a denial, which ends the search.
     fn check_pattern(&mut self, rules: &'a Rules, who: Subject<'_>, action: Action<'_>) -> bool {
         // Some pattern matches the resource, so `allow.everyone.if.no.acl.found` does not apply.
-        self.covered = true;
+        self.has_matching_pattern = true;
         let allowed_before = self.allow;
         // These are the ACLs of the principal, and those of `User:*`.
         for acl in acls_for_principal(rules, who.principal) {

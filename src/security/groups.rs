@@ -148,7 +148,7 @@ impl Membership {
     }
 
     /// Whether the denials of this group or role apply although the login is not known to have it.
-    pub(crate) fn might_have(&self, principal: &str) -> bool {
+    pub(crate) fn is_only_possible(&self, principal: &str) -> bool {
         self.groups.is_partial()
             && !self.has(principal)
             && (self.groups.may_include(principal) || self.possible_roles.contains(principal))
@@ -160,7 +160,7 @@ impl Membership {
         match self.roles.get(principal) {
             Some(holder) => Some(format!("{principal} of {holder}")),
             None if self.has(principal) => Some(principal.clone()),
-            None if self.might_have(principal) => {
+            None if self.is_only_possible(principal) => {
                 Some(format!("{principal}, as the groups of this login are unknown"))
             }
             None => None,
@@ -185,13 +185,14 @@ impl Membership {
         // The cache has, for each resource pattern, the few principals whose ACLs decide there. The
         // memory address of the pattern's first ACL is its key. When the cache is full, it starts
         // over.
-        let pattern = std::ptr::from_ref(rules.first()?).addr();
+        let pattern_key = std::ptr::from_ref(rules.first()?).addr();
         let mut deciding = self.deciding.lock();
-        if deciding.len() >= PATTERNS_MAX && !deciding.contains_key(&pattern) {
+        if deciding.len() >= PATTERNS_MAX && !deciding.contains_key(&pattern_key) {
             deciding.clear();
         }
 
-        let principals = deciding.entry(pattern).or_insert_with(|| self.deciding_principals(rules));
+        let principals =
+            deciding.entry(pattern_key).or_insert_with(|| self.deciding_principals(rules));
 
         let mut grant = None;
         for principal in principals.iter() {
@@ -202,8 +203,7 @@ impl Membership {
                 if is_denial(acl) {
                     return Some(&**acl);
                 }
-                // `might_have` means that the login is not known to have this group or role.
-                if grant.is_none() && !self.might_have(principal) {
+                if grant.is_none() && !self.is_only_possible(principal) {
                     grant = Some(&**acl);
                 }
             }
@@ -219,7 +219,8 @@ impl Membership {
             .for_principal_kind(GROUP)
             .chain(rules.for_principal_kind(ROLE))
             .filter(|acl| {
-                self.has(&acl.principal) || (is_denial(acl) && self.might_have(&acl.principal))
+                self.has(&acl.principal)
+                    || (is_denial(acl) && self.is_only_possible(&acl.principal))
             })
             .filter(|acl| {
                 matches_host(acl, &self.host) && seen.insert((acl.operation, is_denial(acl)))

@@ -152,25 +152,24 @@ impl ListenerSecurity {
         if logins.server.has_directory() { self.directory.as_deref() } else { None }
     }
 
-    /// Adds the groups from the LDAP directory to a user who has logged in. `is_listed` says that
-    /// the directory has checked the user's password. Without a directory the user stays as it is.
+    /// Adds the groups from the LDAP directory to a user who has logged in. `is_directory_user`
+    /// says that the directory has checked the user's password. Without a directory the user stays
+    /// as it is.
     ///
     /// If the directory was asked, the result has a `lease`, which ends when the directory's answer
     /// about the user changes or expires.
     pub async fn member(
         &self,
         principal: Principal,
-        is_listed: bool,
+        is_directory_user: bool,
     ) -> Result<Member, sasl::Failure> {
         let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
 
         // The directory must not vouch for an account that the listener's JAAS entry defines. Such
         // a name gets this far if the client spells it in another case.
-        if is_listed
-            && self
-                .logins
-                .as_ref()
-                .is_some_and(|logins| logins.server.has_account(principal.name()))
+        if is_directory_user
+            && let Some(logins) = &self.logins
+            && logins.server.has_account(principal.name())
         {
             return Err(sasl::Failure {
                 is_temporary: false,
@@ -183,8 +182,8 @@ impl ListenerSecurity {
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());
-        if is_listed || needs_groups {
-            Box::pin(directory.member(principal, is_listed)).await
+        if is_directory_user || needs_groups {
+            Box::pin(directory.member(principal, is_directory_user)).await
         } else {
             Ok(Member { principal, lease: None })
         }
