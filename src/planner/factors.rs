@@ -39,7 +39,8 @@ pub fn raise_factors(
             let best = candidates
                 .iter_mut()
                 .filter(|broker| {
-                    !replicas.contains(&broker.id) && broker.free_bytes / 2 > partition.bytes
+                    let has_room_for_twice = broker.free_bytes / 2 > partition.bytes;
+                    !replicas.contains(&broker.id) && has_room_for_twice
                 })
                 .min_by_key(|broker| (in_rack(layout, &replicas, broker.id), broker.replica_count));
             // Without a leader, a new replica could not copy the records.

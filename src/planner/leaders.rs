@@ -11,7 +11,7 @@ use vltava_protocol::types::NodeId;
 /// The graph of possible leadership transfers between brokers.
 struct Graph {
     /// The number of partitions that each broker leads.
-    led: BTreeMap<NodeId, usize>,
+    leader_counts: BTreeMap<NodeId, usize>,
     /// The partitions that the first broker leads and the second could lead.
     edges: BTreeMap<(NodeId, NodeId), BTreeSet<usize>>,
 }
@@ -25,10 +25,14 @@ pub(super) fn spread(
     eligible: &BTreeSet<NodeId>,
 ) {
     // Count the preferred leaderships of each eligible broker.
-    let mut graph =
-        Graph { led: eligible.iter().map(|id| (*id, 0)).collect(), edges: BTreeMap::new() };
+    let mut graph = Graph {
+        leader_counts: eligible.iter().map(|id| (*id, 0)).collect(),
+        edges: BTreeMap::new(),
+    };
     for partition in partitions.iter() {
-        if let Some(count) = partition.replicas.first().and_then(|id| graph.led.get_mut(id)) {
+        if let Some(count) =
+            partition.replicas.first().and_then(|id| graph.leader_counts.get_mut(id))
+        {
             *count += 1;
         }
     }
@@ -37,25 +41,25 @@ pub(super) fn spread(
     for &index in reorderable {
         let replicas = &mut partitions[index].replicas;
         let has_eligible_leader = replicas.first().is_some_and(|id| eligible.contains(id));
-        let least_loaded = replicas
+        let least_loaded_eligible = replicas
             .iter()
             .copied()
             .filter(|id| eligible.contains(id))
-            .min_by_key(|id| graph.led.get(id).copied());
-        let Some(next) = least_loaded else { continue };
+            .min_by_key(|id| graph.leader_counts.get(id).copied());
+        let Some(least_loaded) = least_loaded_eligible else { continue };
         if !has_eligible_leader {
             // The previous preferred leader moves to the end of the list.
-            replicas.retain(|id| *id != next);
+            replicas.retain(|id| *id != least_loaded);
             replicas.rotate_left(1);
-            replicas.insert(0, next);
-            *graph.led.entry(next).or_default() += 1;
+            replicas.insert(0, least_loaded);
+            *graph.leader_counts.entry(least_loaded).or_default() += 1;
         }
         graph.connect(index, replicas);
     }
 
     // Each path moves one leadership from a busy broker to an idle one, like an augmenting path in
     // a flow network. The brokers in between gain one and lose one.
-    while let Some(path) = graph.path() {
+    while let Some(path) = graph.find_path() {
         for (from, to) in path {
             graph.transfer_leadership(partitions, from, to);
         }
@@ -67,7 +71,7 @@ impl Graph {
     /// replicas.
     fn connect(&mut self, index: usize, replicas: &[NodeId]) {
         let Some((leader, others)) = replicas.split_first() else { return };
-        for other in others.iter().filter(|other| self.led.contains_key(other)) {
+        for other in others.iter().filter(|other| self.leader_counts.contains_key(other)) {
             self.edges.entry((*leader, *other)).or_default().insert(index);
         }
     }
@@ -91,13 +95,14 @@ impl Graph {
             replicas.swap(0, position);
         }
         self.connect(index, replicas);
-        *self.led.entry(from).or_default() -= 1;
-        *self.led.entry(to).or_default() += 1;
+        *self.leader_counts.entry(from).or_default() -= 1;
+        *self.leader_counts.entry(to).or_default() += 1;
     }
 
     /// The shortest path from a broker to one with at least two fewer leaderships; the busiest broker is tried first.
-    fn path(&self) -> Option<Vec<(NodeId, NodeId)>> {
-        let mut starts: Vec<_> = self.led.iter().map(|(id, count)| (*count, *id)).collect();
+    fn find_path(&self) -> Option<Vec<(NodeId, NodeId)>> {
+        let mut starts: Vec<_> =
+            self.leader_counts.iter().map(|(id, count)| (*count, *id)).collect();
         starts.sort_unstable();
         let least = starts.first().map_or(0, |(count, _)| *count);
         starts
@@ -113,7 +118,7 @@ impl Graph {
         let mut predecessors = BTreeMap::from([(start, start)]);
         let mut queue = VecDeque::from([start]);
         while let Some(current) = queue.pop_front() {
-            if self.led.get(&current).is_some_and(|led| led + 2 <= count) {
+            if self.leader_counts.get(&current).is_some_and(|led| led + 2 <= count) {
                 return Some(trace_path(&predecessors, start, current));
             }
             let edges = self.edges.range((current, NodeId::MIN)..=(current, NodeId::MAX));

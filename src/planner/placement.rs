@@ -35,7 +35,7 @@ pub(super) struct Placed<'a> {
 #[derive(Debug, Default)]
 struct Load {
     /// The indexes of the partitions with a replica on this broker.
-    held: BTreeSet<usize>,
+    partition_indexes: BTreeSet<usize>,
     bytes: u64,
     /// The number of replicas, by topic index.
     by_topic: BTreeMap<usize, usize>,
@@ -104,7 +104,7 @@ impl<'a> Placement<'a> {
     fn add_load(&mut self, index: usize, id: NodeId) {
         let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
-        load.held.insert(index);
+        load.partition_indexes.insert(index);
         load.bytes += bytes;
         *load.by_topic.entry(topic).or_default() += 1;
     }
@@ -112,7 +112,7 @@ impl<'a> Placement<'a> {
     fn remove_load(&mut self, index: usize, id: NodeId) {
         let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
-        load.held.remove(&index);
+        load.partition_indexes.remove(&index);
         load.bytes -= bytes;
         *load.by_topic.entry(topic).or_default() -= 1;
     }
@@ -133,12 +133,15 @@ impl<'a> Placement<'a> {
 
     /// The indices of a broker's partitions, in the order of the layout's partitions.
     pub fn indices(&self, id: NodeId) -> Vec<usize> {
-        self.loads.get(&id).map(|load| load.held.iter().copied().collect()).unwrap_or_default()
+        self.loads
+            .get(&id)
+            .map(|load| load.partition_indexes.iter().copied().collect())
+            .unwrap_or_default()
     }
 
     /// The number of replicas on a broker.
     pub fn replica_count(&self, id: NodeId) -> usize {
-        self.loads.get(&id).map_or(0, |load| load.held.len())
+        self.loads.get(&id).map_or(0, |load| load.partition_indexes.len())
     }
 
     fn bytes(&self, id: NodeId) -> u64 {
@@ -181,7 +184,7 @@ impl<'a> Placement<'a> {
         let mut leaving: Vec<(usize, NodeId)> = Vec::new();
         for &id in off {
             if let Some(load) = self.loads.get(&id) {
-                leaving.extend(load.held.iter().map(|&index| (index, id)));
+                leaving.extend(load.partition_indexes.iter().map(|&index| (index, id)));
             }
         }
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
@@ -289,11 +292,11 @@ impl<'a> Placement<'a> {
             .collect();
 
         for &(source_count, from) in &sources {
-            let closed = closed.entry(from).or_default();
+            let closed_racks = closed.entry(from).or_default();
             for &(_, to, rack) in
                 targets.iter().take_while(|(target_count, ..)| target_count + 2 <= source_count)
             {
-                if closed.contains(&rack) {
+                if closed_racks.contains(&rack) {
                     continue;
                 }
                 if let Some(index) = self.choose(from, to, |_| true) {
@@ -306,7 +309,7 @@ impl<'a> Placement<'a> {
                     .into_iter()
                     .all(|index| !self.racks.keeps_spread(self.shift(index, from, to)));
                 if harms_spread {
-                    closed.push(rack);
+                    closed_racks.push(rack);
                 }
             }
         }
@@ -330,7 +333,7 @@ impl<'a> Placement<'a> {
 
         // The lowest key wins: the imbalance, the topic's surplus, the size, and the partition.
         let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
-        for &index in &source.held {
+        for &index in &source.partition_indexes {
             let Placed { bytes, topic, .. } = self.partitions[index];
             // How far both brokers would be from the average after the move.
             let imbalance =
@@ -410,7 +413,8 @@ impl<'a> Placement<'a> {
 
     /// The partitions whose replica may move from the broker `from` to `to`.
     fn movable(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = usize> {
-        let held = self.loads.get(&from).map(|load| load.held.iter().copied());
-        held.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
+        let partition_indexes =
+            self.loads.get(&from).map(|load| load.partition_indexes.iter().copied());
+        partition_indexes.into_iter().flatten().filter(move |index| self.may_move(*index, from, to))
     }
 }
