@@ -68,6 +68,7 @@ fn update_link_tasks(
                 let task = tasks.spawn_local(relayed(offering::run(context.clone(), link.clone())));
                 return (link, vec![task]);
             }
+
             // The first task copies the records of the partitions that this broker leads. The
             // second does the work for whole topics, which falls to one broker of the cluster.
             let handles = vec![

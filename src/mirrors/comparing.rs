@@ -44,11 +44,11 @@ enum LastBatch {
     /// The source has the same batch, or the local log has no records.
     Same,
     /// The source has a different batch, which compaction may explain, or the local log ends in a gap.
-    Other,
+    Different,
     /// The source has answered with this error code.
     Error(i16),
     /// The source has not returned a batch.
-    Silent,
+    Unanswered,
 }
 
 /// A log that is being compared.
@@ -76,6 +76,7 @@ impl Pending {
             // Even with a limit of 0 bytes, the read returns one whole batch.
             let bytes = led.replica.read_bytes(end.offset - 1, 0).await?;
             header = first_batch(&bytes).map(|batch| *batch.header());
+
             // A mirror that was behind for too long may have missed tombstones, so a new leader
             // must know when it was last caught up. If the metadata does not say, the time of the
             // last batch counts. A timestamp in the future, which a producer may have set, is
@@ -85,9 +86,10 @@ impl Pending {
                 .filter(|time| (0..=now).contains(time))
                 .unwrap_or(0);
             led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
-            // The result is `Silent` until the source answers with its batch. A log that ends in a
-            // gap has no batch to ask about, and gets `Other`, which leads to a closer comparison.
-            last = if header.is_some() { LastBatch::Silent } else { LastBatch::Other };
+
+            // A log that ends in a gap has no batch to ask the source about. It counts as
+            // different, which leads to a closer comparison.
+            last = if header.is_some() { LastBatch::Unanswered } else { LastBatch::Different };
         }
 
         // A deliberate bug, which the simulator must find: the last batches are not compared.
@@ -183,7 +185,7 @@ async fn ask_last_batches(
         let (ours, last) = &mut asked[index];
         **last = match answer {
             Ok(theirs) if is_copy(ours, theirs.header()) => LastBatch::Same,
-            Ok(_) => LastBatch::Other,
+            Ok(_) => LastBatch::Different,
             Err(code) => LastBatch::Error(code),
         };
     })
@@ -201,47 +203,47 @@ async fn check_agreement(
     answer: Option<EpochEndOffset>,
 ) -> Result<(), Halt> {
     let Pending { job, end, last, .. } = log;
-    let mut shared = shared_by_epochs(job, *end, answer).await?;
+    let mut shared_end = shared_by_epochs(job, *end, answer).await?;
     // A source leader whose epoch is below that of the mirrored records is assumed, for a while, to
-    // be a former leader that has not noticed it yet. Called on every path, to keep track of that
-    // time.
+    // be a former leader that has not noticed it yet. This call also measures how long that has
+    // lasted, so it must come before the early returns.
     let is_stale_leader = is_former_leader(context, job, end.epoch);
 
     // If the epochs agree, an identical last batch is proof enough.
-    if shared >= end.offset {
+    if shared_end >= end.offset {
         match *last {
             LastBatch::Same => return Ok(()),
-            LastBatch::Silent => return Err(asking::no_batch(end.offset - 1)),
+            LastBatch::Unanswered => return Err(asking::no_batch(end.offset - 1)),
             // Either the source has deleted the local log's last offset, or its log is shorter.
             LastBatch::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
-                shared = shared.min(asking::offset(connection, job, LATEST).await?);
+                shared_end = shared_end.min(asking::offset(connection, job, LATEST).await?);
             }
             // Halts with the error.
             LastBatch::Error(code) => check(code)?,
             // The batches differ, which compaction may explain. The search below decides.
-            LastBatch::Other => {}
+            LastBatch::Different => {}
         }
     }
 
     // Otherwise compare the batches in the part that the epochs say is shared.
-    let differs = match first_difference(context, connection, job, shared).await {
+    let diverges_at = match first_difference(context, connection, job, shared_end).await {
         // The epochs already show that the log is too long, so ignore the error. The log is
         // compared again after its truncation.
-        Err(_) if shared < end.offset => None,
+        Err(_) if shared_end < end.offset => None,
         searched => searched?,
     };
-    match differs {
+    match diverges_at {
         Some(offset) => {
             let why = format!("The source has other records from about offset {offset} on.");
             Err(report_divergence(context, connection, job, offset, &why).await?)
         }
-        None if shared >= end.offset => Ok(()),
+        None if shared_end >= end.offset => Ok(()),
         // The source seems to lack records, but a newer leader may have them, so try again later.
         None if is_stale_leader => {
             let text = "The source's leader has an older epoch than the mirrored records.";
             Err(Halt::Problem(text.to_owned()))
         }
-        None => Err(report_lost_tail(context, connection, job, shared..end.offset).await?),
+        None => Err(report_lost_tail(context, connection, job, shared_end..end.offset).await?),
     }
 }
 
@@ -321,8 +323,8 @@ async fn first_difference(
 
     let has_masks = masks::settings_of(&context.image(), &job.led.replica.name.topic).is_some();
     // The end of the last batch that is the same in both logs.
-    let mut shared = low;
-    let mut differs = false;
+    let mut shared_end = low;
+    let mut has_difference = false;
     let mut offset = high - 1;
     while low < high {
         let bytes = asking::batch(connection, job, offset).await?;
@@ -344,11 +346,11 @@ async fn first_difference(
             match comparison {
                 BatchComparison::Same => {
                     low = next;
-                    shared = next;
+                    shared_end = next;
                 }
                 BatchComparison::Different => {
                     high = base.min(offset);
-                    differs = true;
+                    has_difference = true;
                 }
                 // The batch proves nothing, so leave it out of the search.
                 BatchComparison::Unknown if next >= high => high = base.min(offset),
@@ -359,7 +361,7 @@ async fn first_difference(
         // The middle of the remaining range, which must stay below `high`.
         offset = low.midpoint(high).min(high.saturating_sub(1));
     }
-    Ok(differs.then_some(shared.min(end)))
+    Ok(has_difference.then_some(shared_end.min(end)))
 }
 
 /// Builds the controller report for a log whose last `offsets` the source has lost.

@@ -31,12 +31,12 @@ pub(super) struct Cut {
 
 impl Cut {
     /// The truncation that keeps only the part `keep` of `log`, from the offset `keep_from` on.
-    /// `is_alone` says whether the partition has only one replica.
+    /// `is_only_replica` says whether the partition has only one replica.
     pub(super) fn keeping(
         log: &Log,
         keep: Point,
         keep_from: Option<Offset>,
-        is_alone: bool,
+        is_only_replica: bool,
     ) -> Self {
         let start = log.log_start_offset();
         let end = log.log_end_offset();
@@ -47,7 +47,7 @@ impl Cut {
         // again. Other replicas roll their segments at other offsets, so with them any removal
         // counts.
         let active = log.view().segments().last().map_or(start, |segment| segment.base_offset());
-        if log.settings().compact && tail < end && (tail < active || !is_alone) {
+        if log.settings().compact && tail < end && (tail < active || !is_only_replica) {
             tail = 0;
         }
         Self::between(log, keep_from.unwrap_or(start), tail)
@@ -66,7 +66,7 @@ impl Cut {
 }
 
 /// Whether a partition has only one replica.
-pub(super) fn is_alone(image: &Image, id: TopicIdPartition) -> bool {
+pub(super) fn is_only_replica(image: &Image, id: TopicIdPartition) -> bool {
     image
         .topics
         .partition_by_id(id.topic_id, id.partition)
@@ -86,18 +86,18 @@ pub(super) fn check_uploads(
 ) -> Result<(), Halt> {
     let Some(tier) = context.partitions.tier() else { return Ok(()) };
     // The partition's remote segments, or `None` while their metadata is not loaded.
-    let copies = tier.segments(&led.replica.id);
+    let segments = tier.segments(&led.replica.id);
     // `is_planted` switches on a deliberate bug, which the simulator must find.
     if !led.replica.is_tiered() || is_planted("hub-cuts-uploads") {
         return Ok(());
     }
-    let copies = copies.ok_or_else(uploads_unknown)?;
+    let segments = segments.ok_or_else(uploads_unknown)?;
 
     let last_affected_offset = |state| {
-        copies
+        segments
             .iter()
-            .filter(|copy| copy.state == state)
-            .map(|copy| copy.end_offset)
+            .filter(|segment| segment.state == state)
+            .map(|segment| segment.end_offset)
             .max()
             .filter(|end| *end >= tail)
     };
@@ -115,11 +115,16 @@ fn uploads_unknown() -> Halt {
     Halt::Problem("Waiting until it is known which records are in tiered storage.".to_owned())
 }
 
-/// Backs up the records that `cut` removes, and deletes those at the log's head. The caller may truncate the tail only
+/// Backs up the records that `cut` removes, which are those before the offset `cut.head` and those
+/// from `cut.tail` on. Then deletes the records at the head. The caller may truncate the tail only
 /// if this succeeds.
-pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Result<(), Halt> {
+pub(super) async fn back_up_and_cut_head(
+    context: &Context,
+    led: &LedPartition,
+    cut: Cut,
+) -> Result<(), Halt> {
     // The backup may exist already, if truncating the tail failed after it.
-    if cut.loss.total() == 0 || led.progress.lock().begun == Some(cut) {
+    if cut.loss.total() == 0 || led.progress.lock().backed_up_cut == Some(cut) {
         return Ok(());
     }
 
@@ -135,7 +140,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
             ));
         }
 
-        // Save the records before `head` and those from `tail` on in a folder beside the log.
+        // The backup is a folder beside the log.
         let folder = log.keep_outside(cut.head, cut.tail, Kind::Mirror, now).map_err(|error| {
             Halt::Problem(format!(
                 "Nothing is truncated until the records can be backed up: {error}"
@@ -150,7 +155,7 @@ pub(super) async fn begin(context: &Context, led: &LedPartition, cut: Cut) -> Re
         let mut progress = led.progress.lock();
         progress.cut += cut.loss.total();
         // Remember what is left to do, the tail, so that a retry makes no second backup.
-        progress.begun = Some(Cut::between(log, cut.head, cut.tail));
+        progress.backed_up_cut = Some(Cut::between(log, cut.head, cut.tail));
         if let Some(path) = folder.map(|folder| folder.display().to_string()) {
             tracing::warn!(partition = %led.replica.name, start = cut.head, end = cut.tail, %path,
                 "the mirror truncates records, and keeps a backup of them for a day");
@@ -178,7 +183,7 @@ mod tests {
         compact: bool,
         offset: Offset,
         keep_from: Option<Offset>,
-        is_alone: bool,
+        is_only_replica: bool,
     ) -> (i64, i64, bool) {
         let files = Arc::new(MemoryFiles::new());
         let name = TopicPartition::new("t", 0);
@@ -190,7 +195,7 @@ mod tests {
             batch.append(0, Some(b"k"), Some(b"a"));
             log.append_as_follower(&batch.build(), 4, 0).unwrap();
         }
-        let loss = Cut::keeping(&log, Point { offset, epoch: 4 }, keep_from, is_alone).loss;
+        let loss = Cut::keeping(&log, Point { offset, epoch: 4 }, keep_from, is_only_replica).loss;
         (loss.head, loss.tail, loss.is_whole)
     }
 

@@ -110,8 +110,8 @@ impl SourceMetadata {
             .iter()
             .map(|led| (led.source_name().to_owned(), led.mirror.source_topic))
             .collect();
-        let has_no_new_topic = topics.is_subset(&self.topics);
-        if has_no_new_topic && Instant::now() < self.due_at {
+        let has_new_topic = !topics.is_subset(&self.topics);
+        if !has_new_topic && Instant::now() < self.due_at {
             return;
         }
 
@@ -141,7 +141,7 @@ impl SourceMetadata {
             Err(error) => {
                 let error = self.source.with_cause(error);
                 self.failure = Some(format!("The source does not answer: {error}"));
-                if !has_no_new_topic {
+                if has_new_topic {
                     // The old metadata may describe an earlier topic of the same name.
                     self.metadata = MetadataResponse::default();
                 }
@@ -218,8 +218,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
 /// Assigns the link's partitions to one fetcher for each source broker. The assignment is repeated
 /// whenever the metadata of either cluster may have changed.
 async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::Settings) {
-    // Signals each new image of this cluster's metadata.
-    let mut shown = context.shown.subscribe();
+    let mut metadata_changes = context.shown.subscribe();
     let interval = refresh_interval(link);
     let source = source::cluster(link, settings.clone());
     let now = Instant::now();
@@ -266,7 +265,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
             () = join_next_task(&mut tasks) => {}
             // A fetcher suspects that a leader at the source has changed.
             () = shared.leaders_in_doubt.notified() => source_metadata.refresh_soon(METADATA_INTERVAL_MIN),
-            changed = shown.changed() => if changed.is_err() { return },
+            changed = metadata_changes.changed() => if changed.is_err() { return },
             () = sleep_until(source_metadata.due_at) => {}
         }
     }

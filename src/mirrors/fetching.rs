@@ -101,13 +101,13 @@ impl Job {
 struct Slot {
     job: Job,
     /// The next offset to fetch; none until the log is compared with the source's.
-    end: Option<Offset>,
-    /// The source's high watermark, once a fetch at `end` has returned one.
+    fetch_offset: Option<Offset>,
+    /// The source's high watermark, once a fetch at `fetch_offset` has returned one.
     source_end: Option<Offset>,
     /// What is known of the source's log start offset.
     start: Start,
     /// Detects that a compacted partition may have missed tombstones.
-    guard: Guard,
+    tombstone_guard: Guard,
     /// The log is not compared again before this time.
     retry_at: Instant,
     /// When the source last sent records.
@@ -146,8 +146,8 @@ struct Fetcher {
     /// The partitions whose next offset may differ from the one in the session.
     changed: BTreeSet<TopicIdPartition>,
     /// The local topic ids, by the topic's id and by its name at the source.
-    by_id: BTreeMap<TopicId, TopicId>,
-    by_name: BTreeMap<String, TopicId>,
+    local_id_by_source_id: BTreeMap<TopicId, TopicId>,
+    local_id_by_source_name: BTreeMap<String, TopicId>,
     /// The time of the next sweep over all partitions.
     sweep_at: Instant,
     session: Session,
@@ -156,7 +156,7 @@ struct Fetcher {
     /// The version of the session's requests.
     version: i16,
     /// The number of full (not incremental) Fetch requests so far, used to rotate the order of partitions.
-    turn: usize,
+    full_fetches: usize,
     /// The reports that wait to be sent to the controller.
     reports: Vec<AlterConfigsResource>,
 }
@@ -168,13 +168,13 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         shared: shared.clone(),
         slots: BTreeMap::new(),
         changed: BTreeSet::new(),
-        by_id: BTreeMap::new(),
-        by_name: BTreeMap::new(),
+        local_id_by_source_id: BTreeMap::new(),
+        local_id_by_source_name: BTreeMap::new(),
         sweep_at: Instant::now(),
         session: Session::default(),
         asked: BTreeMap::new(),
         version: 0,
-        turn: 0,
+        full_fetches: 0,
         reports: Vec::new(),
     };
 
@@ -214,14 +214,14 @@ impl Fetcher {
                 old_slot => Slot {
                     job: job.clone(),
                     // Without a fetch offset, the partition waits for the comparison.
-                    end: None,
+                    fetch_offset: None,
                     source_end: None,
                     // What is known of the source's log start holds for as long as its leader
                     // stays.
                     start: old_slot
                         .filter(|slot| slot.job.source_epoch == job.source_epoch)
                         .map_or_else(Start::default, |slot| slot.start),
-                    guard: Guard::default(),
+                    tombstone_guard: Guard::default(),
                     retry_at: now,
                     records_at: now,
                 },
@@ -231,10 +231,11 @@ impl Fetcher {
 
         // Both the partitions that have gone and the present ones must be updated in the session.
         self.changed.extend(self.asked.keys().chain(self.slots.keys()));
-        // Responses name the source's topics. These maps lead to the local topic ids.
-        self.by_id =
+
+        // A response names a topic by its id or name at the source.
+        self.local_id_by_source_id =
             self.slots.iter().map(|(id, slot)| (slot.job.source_topic, id.topic_id)).collect_map();
-        self.by_name = self
+        self.local_id_by_source_name = self
             .slots
             .iter()
             .map(|(id, slot)| (slot.job.led.source_name().to_owned(), id.topic_id))
@@ -249,7 +250,7 @@ impl Fetcher {
         if matches!(halt, Halt::Problem(_)) {
             self.shared.leaders_in_doubt.notify_one();
         }
-        slot.end = None;
+        slot.fetch_offset = None;
         slot.source_end = None;
         slot.retry_at = Instant::now() + PAUSE;
         self.changed.insert(id);
@@ -275,7 +276,7 @@ impl Fetcher {
         self.session.failed(None);
         // Forces a new log comparison: the source broker may have restarted with other records in the same epoch.
         for slot in self.slots.values_mut() {
-            slot.end = None;
+            slot.fetch_offset = None;
             slot.source_end = None;
             slot.start = Start::default();
         }
@@ -294,7 +295,7 @@ impl Fetcher {
                 self.report().await;
             }
 
-            if self.slots.values().all(|slot| slot.end.is_none()) {
+            if self.slots.values().all(|slot| slot.fetch_offset.is_none()) {
                 // No partition can be fetched, so wait for new jobs or for the next sweep.
                 if timeout(PAUSE, jobs.changed()).await.is_ok() {
                     self.update_jobs(jobs);
@@ -331,7 +332,7 @@ impl Fetcher {
         let due = self
             .slots
             .values()
-            .filter(|slot| slot.end.is_none() && slot.retry_at <= now)
+            .filter(|slot| slot.fetch_offset.is_none() && slot.retry_at <= now)
             .filter(|slot| !slot.job.led.replica.device().is_stuck())
             .map(|slot| slot.job.clone())
             .collect();
@@ -347,9 +348,9 @@ impl Fetcher {
     /// Starts to fetch a partition at `end`, after its log was compared with the source's.
     fn begin(&mut self, id: TopicIdPartition, end: Offset) {
         if let Some(slot) = self.slots.get_mut(&id) {
-            slot.end = Some(end);
+            slot.fetch_offset = Some(end);
             self.changed.insert(id);
-            slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
+            slot.tombstone_guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
             // Resets the fetch session: in it, the source omits a partition that it knows at the same offset.
             if self.asked.contains_key(&id) {
                 self.session.failed(None);
@@ -362,7 +363,8 @@ impl Fetcher {
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
         // Fetch by topic id if the source has ids, so that a re-created topic is never mistaken for
         // the old one. The zero id, which stands for "none", sorts first.
-        let lacks_topic_ids = self.by_id.keys().next().is_some_and(TopicId::is_zero);
+        let lacks_topic_ids =
+            self.local_id_by_source_id.keys().next().is_some_and(TopicId::is_zero);
         let version_max = if lacks_topic_ids { TOPIC_NAMES_VERSION } else { TOPIC_IDS_VERSION };
         let version = connection.version_up_to::<FetchRequest>(version_max)?;
         if version != self.version {
@@ -377,11 +379,12 @@ impl Fetcher {
 
         // Tell the session the new position of each changed partition, or `None` to forget it. For a
         // forgotten partition, the request needs the topic id under which it was last asked for.
-        let mut wanted = Vec::new();
-        let mut asked_before = BTreeMap::new();
+        let mut changed_positions = Vec::new();
+        let mut former_topic_ids = BTreeMap::new();
         for id in std::mem::take(&mut self.changed) {
-            asked_before.extend(self.asked.remove_entry(&id));
-            let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
+            former_topic_ids.extend(self.asked.remove_entry(&id));
+            let fetched =
+                self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.fetch_offset?)));
             if let Some((job, _)) = fetched {
                 self.asked.insert(id, job.source_topic);
             }
@@ -392,19 +395,20 @@ impl Fetcher {
                 last_fetched_epoch: NONE,
                 log_start_offset: -1,
             });
-            wanted.push((id, asked));
+            changed_positions.push((id, asked));
         }
 
-        let mut outline = self.session.next(wanted.into_iter());
-        // The epoch 0 marks a full request. If the source grants no session, every request is one.
-        if outline.session_epoch == 0 {
+        let mut outline = self.session.next(changed_positions.into_iter());
+        // If the source grants no session, every request is a full fetch.
+        let is_full_fetch = outline.session_epoch == 0;
+        if is_full_fetch {
             // Rotates the partitions. Without a session, the source fills its response in request order, and only the
             // first partition gets a batch above the size limits.
-            let first = self.turn % outline.asked.len().max(1);
+            let first = self.full_fetches % outline.asked.len().max(1);
             outline.asked.rotate_left(first);
-            self.turn = self.turn.wrapping_add(1);
+            self.full_fetches = self.full_fetches.wrapping_add(1);
         }
-        Ok(fetch_request(outline, &self.asked, &asked_before))
+        Ok(fetch_request(outline, &self.asked, &former_topic_ids))
     }
 
     /// Sends one Fetch request and appends its records. Then pauses if there was no progress, or if
@@ -428,9 +432,9 @@ impl Fetcher {
         let mut received = Vec::new();
         for topic in response.responses {
             let local_id = if self.version >= TOPIC_IDS_VERSION {
-                self.by_id.get(&topic.topic_id)
+                self.local_id_by_source_id.get(&topic.topic_id)
             } else {
-                self.by_name.get(&topic.topic)
+                self.local_id_by_source_name.get(&topic.topic)
             };
             // A topic that was not asked for is ignored.
             let Some(&topic_id) = local_id else { continue };
@@ -453,7 +457,8 @@ impl Fetcher {
             sleep_until(sent_at + IDLE_FETCH_MIN).await;
         }
         let Shared { context, quota, rate, .. } = &*self.shared;
-        if *rate < i64::MAX {
+        let is_throttled = *rate < i64::MAX;
+        if is_throttled {
             let pause_ms = quota.spend(bytes, *rate, context.clock.monotonic());
             sleep(Duration::from_millis(pause_ms.max(0).unsigned_abs())).await;
         }
@@ -469,7 +474,7 @@ impl Fetcher {
         data: PartitionData,
     ) -> Result<Option<Received>, Halt> {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(None) };
-        let Some(end) = slot.end else { return Ok(None) };
+        let Some(end) = slot.fetch_offset else { return Ok(None) };
         let context = &self.shared.context;
 
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
@@ -491,23 +496,22 @@ impl Fetcher {
 
         slot.job.led.progress.lock().source_end = Some(source_end);
         // Notes the source's log start offset before the append: on a full disk, only deleting records makes room.
-        slot.start.see(start);
+        slot.start.note_reported(start);
         if records.is_empty() {
             slot.source_end = Some(source_end);
             return Ok(None);
         }
 
         slot.records_at = Instant::now();
-        // The records are refused in three cases:
-        //
-        // 1. The topic's tenant may not store them.
-        // 2. They may follow a tombstone that the source has removed before it was mirrored.
-        // 3. They are the first in which the source has hidden fields, which the controller must
-        //    note before they are appended.
+
+        // Halt if the topic's tenant may not store the records.
         if let Some(why) = context.tenants.refusal(&slot.job.led.replica, &records) {
             return Err(Halt::Problem(why));
         }
-        slot.guard.check(context, connection, &slot.job.led, end, &records).await?;
+        // Halt if they may follow a tombstone that the source has removed before it was mirrored.
+        slot.tombstone_guard.check(context, connection, &slot.job.led, end, &records).await?;
+        // Halt at the first records in which the source has hidden fields. The controller must note
+        // their offset before they are appended.
         masked::check(&self.shared, &slot.job.led, end, &records).await?;
 
         slot.job.led.replica.traffic().mirrored(records.len());
@@ -524,11 +528,11 @@ impl Fetcher {
             for (received, appended) in chunk.iter().zip(results) {
                 let id = received.led.replica.id;
                 // A source may list a partition twice, and the other entry may have halted it.
-                let slot = self.slots.get_mut(&id).filter(|slot| slot.end.is_some());
+                let slot = self.slots.get_mut(&id).filter(|slot| slot.fetch_offset.is_some());
                 match (appended, slot) {
                     (Ok(end), Some(slot)) => {
                         has_moved |= end != received.fetch_offset;
-                        slot.end = Some(end);
+                        slot.fetch_offset = Some(end);
                         slot.source_end = Some(received.source_end);
                         self.changed.insert(id);
                     }
@@ -573,17 +577,19 @@ impl Fetcher {
     /// partitions that it left out as unchanged. Then checks whether each partition is ready for a
     /// graceful stop or for a switch, if one is under way.
     async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
-        let now = self.shared.context.clock.now();
+        let context = &self.shared.context;
+        let now = context.clock.now();
         let mut halts = Vec::new();
         // The switch over this link, if this cluster is its destination.
-        let switch =
-            switches::all(&self.shared.context.image()).map(|(_, switch)| switch).find(|switch| {
-                switch.link == self.shared.link
-                    && matches!(switch.stage, Stage::Awaiting | Stage::Opening | Stage::Serving)
-            });
+        let switch = switches::all(&context.image()).map(|(_, switch)| switch).find(|switch| {
+            switch.link == self.shared.link
+                && matches!(switch.stage, Stage::Awaiting | Stage::Opening | Stage::Serving)
+        });
 
         for (id, slot) in &mut self.slots {
-            let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
+            let (Some(end), Some(source_end)) = (slot.fetch_offset, slot.source_end) else {
+                continue;
+            };
             let led = &slot.job.led;
             {
                 let mut progress = led.progress.lock();
@@ -595,33 +601,21 @@ impl Fetcher {
             }
 
             let is_draining = led.mirror.phase == Phase::Draining;
-            if slot.guard.note(led, source_end, asked_at) {
-                // The time at which the partition was last caught up is due to be stored, so that a
-                // later leader can tell whether it may have missed tombstones. Every report carries
-                // that time, so send one that only asks for the next leader epoch.
-                halts.push((*id, led.request_new_epoch(0)));
+            let is_report_due = slot.tombstone_guard.note_source_end(led, source_end, asked_at);
+            if is_report_due {
+                // Have the controller store when the partition was last caught up, so that a later
+                // leader can tell whether it may have missed tombstones.
+                halts.push((*id, led.report_progress()));
             } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
                 // A graceful stop waits for this partition, which has all records and gets no more.
-                // `Err` carries the report that it can stop, and `Ok` the reason why it cannot yet.
-                match stopping::check_for_stop(
-                    &self.shared.context,
-                    connection,
-                    &slot.job,
-                    &slot.start,
-                )
-                .await
-                {
-                    Ok(text) => slot.job.led.progress.lock().problem = Some(text.to_owned()),
+                // If nothing is in the way, the halt is the report that the partition has stopped.
+                match stopping::check_for_stop(context, connection, &slot.job, &slot.start).await {
+                    Ok(why_waiting) => led.progress.lock().problem = Some(why_waiting.to_owned()),
                     Err(halt) => halts.push((*id, halt)),
                 }
             } else if let Some(switch) = &switch {
-                let checked = stopping::check_for_switch(
-                    &self.shared.context,
-                    connection,
-                    &slot.job,
-                    &slot.start,
-                    switch,
-                );
+                let checked =
+                    stopping::check_for_switch(context, connection, &slot.job, &slot.start, switch);
                 halts.extend(checked.await.err().map(|halt| (*id, halt)));
             }
         }

@@ -74,9 +74,10 @@ pub(super) fn led_partitions(
             continue;
         }
         let mirror = Arc::new(mirror);
-        for (id, partition) in
-            topic.registrations().filter(|(_, partition)| partition.leader == context.node_id)
-        {
+        for (id, partition) in topic.registrations() {
+            if partition.leader != context.node_id {
+                continue;
+            }
             let Some(replica) = context.partitions.get(&id) else { continue };
             // The progress lives in memory, and is shared by all who work on the partition.
             let mut all_progress = Mirrors::from_context(context).progress.lock();
@@ -117,6 +118,12 @@ impl LedPartition {
     /// 0 it is simply the next one.
     pub(super) fn request_new_epoch(&self, epoch_min: LeaderEpoch) -> Halt {
         Halt::Report(Box::new(Stored::clone(&self.stored)), epoch_min)
+    }
+
+    /// Builds a report that changes no state and asks for the next leader epoch. Like every report,
+    /// it carries the partition's progress to the controller.
+    pub(super) fn report_progress(&self) -> Halt {
+        self.request_new_epoch(0)
     }
 
     /// Builds the report that marks the partition as failed, until an operator recovers it.
@@ -248,12 +255,14 @@ impl LedPartition {
             Halt::Report(mut stored, epoch_min) => {
                 let mut progress = self.progress.lock();
                 progress.problem = None;
-                // The next leader needs to know: when the log was last caught up, to detect missed
-                // tombstones; where records with masked fields begin; and where the backup of the last
-                // truncation is.
+
+                // The next leader needs the time at which the log was last caught up, to detect
+                // missed tombstones.
                 if self.replica.settings().log.compact {
                     stored.caught_up_at = stored.caught_up_at.max(progress.caught_up.report());
                 }
+                // It also needs the offset of the first record with masked fields, and the place of
+                // the last truncation's backup (`aside`).
                 stored.masked_from = stored.masked_from.or(progress.masked_from);
                 stored.aside = progress.aside.clone().or(stored.aside.take());
 

@@ -106,7 +106,7 @@ struct Progress {
     /// The leader epoch in which the log was last truncated.
     cut_in: Option<LeaderEpoch>,
     /// The unfinished part of the log's last truncation, whose records are already backed up.
-    begun: Option<cutting::Cut>,
+    backed_up_cut: Option<cutting::Cut>,
     /// Where the records of the last truncation are backed up.
     aside: Option<Aside>,
     /// The first masked record that this leader has seen.

@@ -149,8 +149,7 @@ async fn finish_stops(context: &Context, link: &Link, link_sync: &LinkSync<'_>) 
 /// Compares the link's topics with the source's: each topic at the link's refresh interval, to find
 /// new partitions, and drained topics at once, to complete their graceful stop.
 async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
-    // Signals each new image of this cluster's metadata.
-    let mut shown = context.shown.subscribe();
+    let mut metadata_changes = context.shown.subscribe();
     let mut source = None;
     let mut due_at = Instant::now();
     loop {
@@ -180,7 +179,7 @@ async fn follow_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>)
         }
 
         // Wait for new metadata or for the timeout: either starts the next check.
-        let _ = timeout(PAUSE_MAX, shown.changed()).await;
+        let _ = timeout(PAUSE_MAX, metadata_changes.changed()).await;
         sleep(PAUSE_MIN).await;
     }
 }
@@ -197,7 +196,11 @@ async fn check_topics(
     topics: &[Topic],
 ) -> Result<(), String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.source_name().to_owned()).collect();
-    let metadata = source.metadata(Some(&names), false).await.map_err(|error| error.to_string())?;
+    let may_create_topics = false;
+    let metadata = source
+        .metadata(Some(&names), may_create_topics)
+        .await
+        .map_err(|error| error.to_string())?;
 
     let mut reports = Vec::new();
     let mut caught_up = Vec::new();
@@ -213,7 +216,8 @@ async fn check_topics(
     }
     send_steps(context, link_sync, topics, std::mem::take(&mut reports)).await;
 
-    // The last sync runs before the stop markers, while a stop can still be cancelled or become a failover.
+    // The last sync runs before the abort markers are written, while the stop can still be
+    // cancelled or turned into a failover.
     let mirrored: Vec<_> = caught_up.iter().map(|topic| topic.mirrored()).collect();
     if !caught_up.is_empty() && !link_sync.before_seal(&mirrored).await {
         return Err(
@@ -275,7 +279,7 @@ fn next_step(
     topic: &Topic,
 ) -> Result<Option<AlterConfigsResource>, String> {
     let name = &*topic.image.name;
-    let count = match source::find(metadata, name, &topic.mirror) {
+    let source_partitions = match source::find(metadata, name, &topic.mirror) {
         Ok(theirs) => theirs.partitions.len(),
         // The source topic is gone or replaced, so cancel the drain: the leaders fetch again, and fail with the reason.
         Err(Missing::Permanent(_)) if topic.is_drained() => {
@@ -283,8 +287,8 @@ fn next_step(
         }
         Err(Missing::Transient(why) | Missing::Permanent(why)) => return Err(why),
     };
-    if count > topic.image.partitions.len() {
-        return Ok(Some(topic.report("grow", Some(("partitions", count.to_string())))));
+    if source_partitions > topic.image.partitions.len() {
+        return Ok(Some(topic.report("grow", Some(("partitions", source_partitions.to_string())))));
     }
 
     // The offsets at which the partitions have stopped. They are known once all have reported one.

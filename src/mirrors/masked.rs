@@ -26,26 +26,27 @@ fn has_masked_records(led: &LedPartition) -> bool {
     led.stored.masked_from.or(led.progress.lock().masked_from).is_some()
 }
 
-/// Searches `records`, fetched at the offset `next`, for the partition's first masked record. If
+/// Searches `records`, fetched at `fetch_offset`, for the partition's first masked record. If
 /// there is one, the error is a report that has the controller store its offset. The records are
 /// then fetched again, and pass.
 pub(super) async fn check(
     shared: &Shared,
     led: &LedPartition,
-    mut next: Offset,
+    mut fetch_offset: Offset,
     records: &Bytes,
 ) -> Result<(), Halt> {
-    // Unpacking is costly, so skip it if the source masks nothing, or if the first masked record is
-    // known already. The source masks nothing if the link copies the topic setting `masked.tags`,
-    // and the topic does not have it here.
+    // If the link copies the topic setting `masked.tags`, and the topic does not have it here, then
+    // the topic does not have it at the source either.
     let has_tags = masks::settings_of(&shared.context.image(), &led.replica.name.topic).is_some();
-    if (!has_tags && shared.copies_tags) || has_masked_records(led) {
+    let source_masks_nothing = shared.copies_tags && !has_tags;
+    // Unpacking is costly, so skip it then, and also if the first masked record is known already.
+    if source_masks_nothing || has_masked_records(led) {
         return Ok(());
     }
 
     let records = records.clone();
     let searching = spawn_blocking(move || {
-        for_each_record(&records, &mut next, UNPACKED_MAX, |record| {
+        for_each_record(&records, &mut fetch_offset, UNPACKED_MAX, |record| {
             if is_masked(record) {
                 ControlFlow::Break(record.offset)
             } else {
@@ -58,8 +59,7 @@ pub(super) async fn check(
 
     tracing::warn!(partition = %led.replica.name, offset, "mirrored records lack the fields that the source has masked");
     led.progress.lock().masked_from = Some(offset);
-    // Every report carries `masked_from`, so send one that only asks for the next leader epoch.
-    Err(led.request_new_epoch(0))
+    Err(led.report_progress())
 }
 
 /// Whether a graceful stop must wait for the operator's consent.

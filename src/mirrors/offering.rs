@@ -141,7 +141,12 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         // Certificates may have been renewed. The next connection reports any error.
         let security = opener.settings.route.security.clone();
         let _ = spawn_blocking(move || security.reload()).await;
-        sleep(brokers.as_ref().map_or_else(pause_after, |_| PAUSE)).await;
+
+        let pause = match &brokers {
+            Ok(_) => PAUSE,
+            Err(error) => pause_after(error),
+        };
+        sleep(pause).await;
     }
 }
 
@@ -202,7 +207,7 @@ impl Opener {
         let image = self.context.image();
         let endpoint =
             image.cluster.broker(context.node_id).and_then(|broker| broker.endpoint(&name));
-        // The context holds the running listeners as weak references without their type.
+        // The context holds each running listener as a `Weak<dyn Any>`, hence the downcast.
         let spec = context
             .serving
             .lock()
@@ -241,17 +246,17 @@ impl Opener {
         Ok((stream, spec))
     }
 
-    /// Keeps one idle connection to the destination's broker at `to`. When the destination takes
-    /// it, it is served in the background, and the next one is opened. `permits` limits the
+    /// Keeps one idle connection to the destination's broker at `address`. When the destination
+    /// takes it, it is served in the background, and the next one is opened. `permits` limits the
     /// connections.
-    async fn keep_offering(self: Rc<Self>, to: String, permits: Arc<Semaphore>) {
+    async fn keep_offering(self: Rc<Self>, address: String, permits: Arc<Semaphore>) {
         let mut served = JoinSet::new();
         while let Ok(permit) = permits.clone().acquire_owned().await {
             // Release the tasks of connections that have ended.
             while served.try_join_next().is_some() {}
-            let offered = self.offer(&to).await;
-            let result = offered.as_ref().map(drop).map_err(|error| format!("{to}: {error}"));
-            self.results.lock().insert(to.clone(), result);
+            let offered = self.offer(&address).await;
+            let result = offered.as_ref().map(drop).map_err(|error| format!("{address}: {error}"));
+            self.results.lock().insert(address.clone(), result);
 
             let (mut stream, spec) = match offered {
                 Ok(offered) => offered,

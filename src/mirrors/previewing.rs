@@ -39,17 +39,20 @@ pub(super) async fn preview_topics(
             applies.then_some(topic)
         })
         .collect();
-    // Only a start needs the source. `None` means that no topic has an explicit name there.
-    let asked: Vec<_> = topics.iter().flatten().map(|topic| (&*topic.name, None)).collect();
-    let mut opened = None;
+
+    // Only a start needs a connection to the source.
+    let name_at_source = None;
+    let asked: Vec<_> =
+        topics.iter().flatten().map(|topic| (&*topic.name, name_at_source)).collect();
+    let mut source = None;
     if !is_recovery && !asked.is_empty() {
-        opened = Some(Opened::new(context, &image, link, &asked).await?);
+        source = Some(Opened::new(context, &image, link, &asked).await?);
     }
 
     let mut previews = Vec::new();
     for topic in topics {
         previews.push(match topic {
-            Some(topic) => preview_topic(context, &image, topic, opened.as_mut()).await,
+            Some(topic) => preview_topic(context, &image, topic, source.as_mut()).await,
             None => Ok(Entries::new()),
         });
     }
@@ -65,8 +68,9 @@ async fn preview_topic(
     topic: &TopicImage,
     source: Option<&mut Opened>,
 ) -> Result<Entries, ApiError> {
-    // The state that each partition would get, which says what it may keep.
+    // A recovery is previewed as if the operator had given `--truncate`.
     let truncate = true;
+    // The state that each partition would get, which says what it may keep.
     let planned: Vec<_> = match source {
         Some(source) => source.plan(context, image, &topic.name).await?.keep,
         None => mirrors::all_stored(image, topic)
@@ -81,10 +85,10 @@ async fn preview_topic(
         // `keep` is the end of the part that the log keeps, and `keep_from` its start. A partition
         // without `keep` is not truncated.
         let Some(keep) = keep else { continue };
-        let is_alone = cutting::is_alone(image, id);
+        let is_only_replica = cutting::is_only_replica(image, id);
         let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {
             Some(replica) => replica
-                .with_log(move |log| Cut::keeping(log, keep, keep_from, is_alone).loss)
+                .with_log(move |log| Cut::keeping(log, keep, keep_from, is_only_replica).loss)
                 .await
                 .ok(),
             None => None,

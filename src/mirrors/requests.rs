@@ -99,8 +99,8 @@ async fn try_alter(
     if resources.iter().all(|resource| resource.resource_type == REPORT) {
         // Only brokers send reports. AlterPartition's permission stands for ClusterAction.
         call.check_cluster(&permissions::ALTER_PARTITION).await?;
-    // Users may combine only mirrored topics with the same action, and for a start the same link.
     } else if are_alike(resources) {
+        // A user's request has one resource, or topics with the same action and link.
         for resource in std::mem::take(resources) {
             match authorize(call, &resource).await {
                 Ok(()) => resources.push(resource),
@@ -115,12 +115,13 @@ async fn try_alter(
         let is_start = resources.first().is_some_and(|resource| {
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
         });
+        // Only a request that a broker has forwarded in an envelope has `misdirected` set.
+        let is_forwarded = call.session.misdirected.is_some();
         if is_start && call.session.kind == ListenerKind::Broker {
             *resources = Box::pin(plan_starts(&call.context, resources, refused)).await?;
-        } else if is_start && call.session.misdirected.is_none() {
-            // The request has reached a controller directly, and not in a broker's envelope, which
-            // would have set `misdirected`. So no broker has checked its plan against the source.
-            // Only another node may send such a request.
+        } else if is_start && !is_forwarded {
+            // The request has reached a controller directly, so no broker has checked its plan
+            // against the source. Only another node may send such a request.
             call.check_cluster(&permissions::ALTER_PARTITION).await?;
         }
     } else {

@@ -37,32 +37,35 @@ const STEPS_MAX: usize = 64;
 /// The task that performs the pending truncations and stops of all mirrored partitions that this
 /// broker leads. It polls while any of them is unfinished, and otherwise waits for new metadata.
 pub(super) async fn run(context: Arc<Context>) {
-    let mut shown = context.shown.subscribe();
+    let mut metadata_changes = context.shown.subscribe();
     let mut extra_pause = Duration::ZERO;
     loop {
         let mut reports = Vec::new();
-        let mut is_busy = false;
+        let mut has_unfinished = false;
         // Includes paused partitions, so that a new leader starts to measure their lag.
         let partitions = leading::led_partitions(&context, &context.image(), |_| true);
         for chunk in partitions.chunks(STEPS_MAX) {
             let halts = together(chunk.iter().map(|led| step(&context, led))).await;
             for (led, halt) in chunk.iter().zip(halts) {
                 let Some(halt) = halt else { continue };
-                is_busy = true;
+                has_unfinished = true;
                 led.record_halt(halt, &mut reports);
             }
         }
 
-        let is_waiting = is_busy && reports.is_empty();
+        let made_no_progress = has_unfinished && reports.is_empty();
         leading::send_reports(&context, reports).await;
 
         // Back off while passes bring no progress. New metadata ends the extra pause early.
-        extra_pause =
-            if is_waiting { (extra_pause + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
-        if is_busy {
+        extra_pause = if made_no_progress {
+            (extra_pause + PAUSE / 10).min(PAUSE_MAX)
+        } else {
+            Duration::ZERO
+        };
+        if has_unfinished {
             tokio::time::sleep(PAUSE).await;
-            let _ = tokio::time::timeout(extra_pause, shown.changed()).await;
-        } else if shown.changed().await.is_err() {
+            let _ = tokio::time::timeout(extra_pause, metadata_changes.changed()).await;
+        } else if metadata_changes.changed().await.is_err() {
             return;
         }
     }
@@ -94,10 +97,11 @@ async fn truncate_unshared(
     keep: Point,
 ) -> Result<Halt, Halt> {
     let keep_from = led.stored.keep_from;
-    let is_alone = cutting::is_alone(&context.image(), led.replica.id);
+    let is_only_replica = cutting::is_only_replica(&context.image(), led.replica.id);
     // Compute what must go from the log's head (before `keep_from`) and from its tail (after
     // `keep`).
-    let cut = led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_alone))).await?;
+    let cut =
+        led.with_log(move |_, log| Ok(Cut::keeping(log, keep, keep_from, is_only_replica))).await?;
     let lost = cut.loss.total();
     let end = cut.end;
     // The followers that have not yet shown, in this leader epoch, that their logs match this one.
@@ -122,8 +126,7 @@ async fn truncate_unshared(
 
     // Resets the caught-up time, which described the log before this truncation.
     led.progress.lock().caught_up = CaughtUp::default();
-    // Back up the records first.
-    cutting::begin(context, led, cut).await?;
+    cutting::back_up_and_cut_head(context, led, cut).await?;
     if cut.tail < end {
         // Truncate the tail. The work continues in the next leader epoch, with another call.
         return Ok(led.move_end(context, cut.tail).await);
@@ -132,9 +135,11 @@ async fn truncate_unshared(
     // Nothing is left to truncate here. Once the followers agree, clear the pending truncation.
     match unmatched_followers {
         Some(nodes) if nodes.is_empty() => {
+            // Only the position of the last stop and the place of the backup (`aside`) stay.
             let Stored { stop, aside, .. } = Stored::clone(&led.stored);
             let cleared = Stored { stop, aside, ..Stored::default() };
-            Ok(Halt::Report(Box::new(cleared), 0))
+            let epoch_min = 0;
+            Ok(Halt::Report(Box::new(cleared), epoch_min))
         }
         nodes => Err(Halt::Problem(format!(
             "Waiting until the replicas on brokers {:?} have compared their logs.",
@@ -172,17 +177,15 @@ async fn seal(context: &Context, led: &LedPartition) -> Result<Halt, Halt> {
 fn write_markers(led: &LedPartition, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     let epochs = log.view().epochs();
     let end = log.log_end_offset();
-    // The stop position must be stored before any marker is written. Report it if there is none, or
-    // if this leader's mirrored records end elsewhere than those of the leader that has reported
-    // it. The mirrored records are those with a leader epoch below `own_epoch`.
-    let stop = match &led.stored.stop {
-        Some(stop)
-            if machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset =>
-        {
-            stop
-        }
-        _ => return Err(led.stop(log)),
-    };
+
+    // The stop position must be stored before any marker is written. If it is not, report it.
+    let Some(stop) = &led.stored.stop else { return Err(led.stop(log)) };
+    // Report it again if an earlier leader has stored it, and this log's mirrored records end
+    // elsewhere. The mirrored records are those with a leader epoch below `own_epoch`.
+    let mirrored_end = machine::mirrored_end(&epochs, end, stop.own_epoch);
+    if mirrored_end.offset != stop.at.offset {
+        return Err(led.stop(log));
+    }
 
     // The markers make the log forget each transactional producer of the source. A producer that
     // has got its markers needs no more, so each call finds only the remaining ones.

@@ -424,7 +424,9 @@ async fn plan_shared_records(
         )));
     }
 
+    // A topic that has never been a mirror has the generation -1.
     let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
+    // From here on, the source's mirror counts only if it is a mirror of this very topic.
     let theirs = theirs.filter(|theirs| is_mirror_of(&theirs.mirror, &context.cluster_id, ours.id));
     if theirs.as_ref().is_some_and(|theirs| theirs.mirror.phase != Phase::Stopped) {
         return Err(refused(format!(

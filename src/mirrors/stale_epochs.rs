@@ -33,11 +33,11 @@ pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataRespons
     // Group the reported epochs by leader, let each leader correct its own, and write them back.
     let mut leaders = BTreeMap::<NodeId, Epochs>::new();
     for topic in &metadata.topics {
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.leader_id >= 0 && partition.leader_epoch >= 0)
-        {
+        for partition in &topic.partitions {
+            let has_leader_and_epoch = partition.leader_id >= 0 && partition.leader_epoch >= 0;
+            if !has_leader_and_epoch {
+                continue;
+            }
             let name = topic.name.clone().unwrap_or_default();
             let epochs = leaders.entry(partition.leader_id).or_default().entry(name).or_default();
             epochs.insert(partition.partition_index, partition.leader_epoch);

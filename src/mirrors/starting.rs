@@ -42,28 +42,32 @@ pub(super) async fn plan_all(
     names: &[(&str, Option<&str>)],
 ) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
     let mut opened = Opened::new(context, image, link, names).await?;
-    let at_source = Vec::from_iter(opened.names.values().cloned());
-    let mut answer =
-        topic_settings::ask(&mut opened.source, &at_source).await.map_err(source_error)?;
+    let source_names = Vec::from_iter(opened.names.values().cloned());
+    let mut source_settings =
+        topic_settings::ask(&mut opened.source, &source_names).await.map_err(source_error)?;
     // Best effort: if the source denies listing its own mirrors, a later failback may copy more than needed.
-    let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
+    let source_mirrors = opened.mirrored().await.cloned().unwrap_or_default();
     // The source's default encryption key, for topics that do not name one.
     let default_key = encryption_key(&mut opened.source).await.unwrap_or_default();
 
     let config = context.config.load_full();
     let rules = Rules::new(&config, &opened.link);
     // The local names of the topics that the link mirrors already, by their names at the source.
-    let live = live_names(image, link);
+    let local_names = live_names(image, link);
 
-    // Masks and conflicts depend on the schemas, so compare those of the topics that are new here.
-    let has_masks = answer.topics.values().flatten().any(|theirs| rules.copies_masks(theirs));
+    // The checks of masks and of schema ids need to know which of the source's schemas this cluster
+    // lacks. Find that out for the topics that are not mirrored yet, and whose settings were read.
+    let has_masks =
+        source_settings.topics.values().flatten().any(|theirs| rules.copies_masks(theirs));
     let mut lacking = Ok(Lacking::default());
     if has_masks || opened.link.is_on(SCHEMAS) {
-        let mut new: BTreeMap<_, _> =
+        let mut new_topics: BTreeMap<_, _> =
             opened.names.clone().into_iter().map(|(ours, theirs)| (theirs, ours)).collect();
-        new.retain(|theirs, ours| !live.contains_key(theirs) && !mirrors::is_mirrored(image, ours));
-        new.retain(|theirs, _| matches!(answer.topics.get(theirs), Some(Ok(_))));
-        let compared = schemas::before_start(context, &opened.link, &mut opened.source, new);
+        new_topics.retain(|theirs, ours| {
+            !local_names.contains_key(theirs) && !mirrors::is_mirrored(image, ours)
+        });
+        new_topics.retain(|theirs, _| matches!(source_settings.topics.get(theirs), Some(Ok(_))));
+        let compared = schemas::before_start(context, &opened.link, &mut opened.source, new_topics);
         lacking = Box::pin(compared).await;
     }
 
@@ -73,10 +77,10 @@ pub(super) async fn plan_all(
         plans.push(planned.and_then(|mut plan| {
             let source_name = plan.mirror.name_at_source(name).to_owned();
             // The source's own mirror state of the topic, if it has itself copied it from another cluster.
-            let upstream = mirrored.get(&source_name);
-            check_renaming(context, &opened.link, name, &plan.mirror, &live, upstream)?;
+            let upstream = source_mirrors.get(&source_name);
+            check_renaming(context, &opened.link, name, &plan.mirror, &local_names, upstream)?;
 
-            let theirs = answer
+            let theirs = source_settings
                 .topics
                 .remove(&source_name)
                 .unwrap_or_else(|| {
@@ -110,7 +114,7 @@ pub(super) async fn plan_all(
             if opened.link.topic_settings().all(|(key, _)| key != ENCRYPTION_KEY) {
                 check_encryption(name, key, config.log_encryption_key())?;
             }
-            plan.settings = rules.first(&theirs);
+            plan.settings = rules.initial_settings(&theirs);
 
             // The new topic gets the source's id, unless the id may have been in use here, or it
             // names objects in a bucket that both clusters may share.
@@ -121,6 +125,7 @@ pub(super) async fn plan_all(
             let uses_bucket =
                 remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str())).is_some();
             plan.keeps_id = !is_from_here && !is_renamed && !uses_bucket;
+            // The generation counts the starts of mirrors, and goes on from that of the source.
             plan.mirror.generation =
                 upstream.map_or(0, |upstream| upstream.mirror.generation.saturating_add(1));
             Ok(plan)
@@ -140,14 +145,14 @@ pub(super) fn live_names(image: &Image, link: &str) -> BTreeMap<String, String> 
 /// On a link with a prefix, refuses a second copy of a topic, an internal topic, and a topic whose
 /// records would go round in a circle under ever longer names.
 ///
-/// `live` has the local names of the link's topics, by their names at the source. `upstream` is the
+/// `local_names` lists the link's topics, by their names at the source. `upstream` is the
 /// source's own mirror state of the topic, if it has copied it from another cluster.
 fn check_renaming(
     context: &Context,
     link: &Link,
     name: &str,
     mirror: &Mirror,
-    live: &BTreeMap<String, String>,
+    local_names: &BTreeMap<String, String>,
     upstream: Option<&Described>,
 ) -> Result<(), ApiError> {
     let Some((prefix, theirs)) = link.prefix().zip(mirror.source_name.as_ref()) else {
@@ -165,7 +170,7 @@ fn check_renaming(
                 || upstream.source_name.as_ref().is_some_and(|earlier| earlier.contains(prefix))
         });
 
-    let why = match live.get(theirs).filter(|other| *other != name) {
+    let why = match local_names.get(theirs).filter(|other| *other != name) {
         Some(other) => format!("is mirrored into '{other}': stop that first"),
         None if theirs.starts_with("__") => "is internal".to_owned(),
         None if is_circular => "has its records from this cluster".to_owned(),

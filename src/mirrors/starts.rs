@@ -61,27 +61,28 @@ impl Policies {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Start {
     /// The first log start offset that the source reported.
-    found: Option<Offset>,
+    first_seen: Option<Offset>,
     /// The latest log start offset that the source reported.
-    seen: Offset,
+    last_seen: Offset,
     /// The latest source log start offset for which it was decided whether to delete local records too.
-    decided: Offset,
+    last_decided: Offset,
     /// The log may delete the records below this offset, once they are committed.
-    allowed: Offset,
+    deletable_below: Offset,
 }
 
 impl Start {
     /// Notes the log start offset from a fetch response.
-    pub(super) fn see(&mut self, start: Offset) {
-        self.found.get_or_insert(start);
-        self.seen = start;
+    pub(super) fn note_reported(&mut self, start: Offset) {
+        self.first_seen.get_or_insert(start);
+        self.last_seen = start;
     }
 
     /// Whether [`Start::adopt`] has work: the source's log start has moved, or allowed deletions are committed now.
     pub(super) fn is_due(&self, led: &LedPartition) -> bool {
         led.replica.open_view().is_some_and(|view| {
             let start = view.log_start_offset();
-            self.seen > self.decided.max(start) || self.allowed.min(view.high_watermark()) > start
+            self.last_seen > self.last_decided.max(start)
+                || self.deletable_below.min(view.high_watermark()) > start
         })
     }
 
@@ -99,16 +100,15 @@ impl Start {
         led: &LedPartition,
         policies: &mut Policies,
     ) -> Result<(), Halt> {
-        // `seen` is the source's latest start, and `found` the first on this connection. Each start
-        // is decided on once (`decided`). The log may delete the records below `allowed`.
-        let start = self.seen;
-        if start > self.decided {
-            let has_moved = self.found.is_some_and(|found| start > found);
+        // Decide only once on each start offset that the source reports.
+        let start = self.last_seen;
+        if start > self.last_decided {
+            let has_moved = self.first_seen.is_some_and(|first| start > first);
             // `is_planted` switches on a deliberate bug, which the simulator must find.
             if is_planted("mirror-adopts-start")
                 || (has_moved && policies.follows(context, connection, led).await?)
             {
-                self.allowed = start;
+                self.deletable_below = start;
             } else if led.link(context).is_on(FOLLOW_LOSSES)
                 && policies.follows(context, connection, led).await?
             {
@@ -119,18 +119,18 @@ impl Start {
                         log.log_end_offset(),
                     ))
                 });
-                cutting::begin(context, led, cut.await?).await?;
+                cutting::back_up_and_cut_head(context, led, cut.await?).await?;
             } else {
                 tracing::info!(partition = %led.replica.name, start,
                     "the mirror keeps records from before the source's log start offset");
             }
-            self.decided = start;
+            self.last_decided = start;
         }
 
         // This runs on every call, since records that were not committed before may be now.
-        let allowed = self.allowed;
+        let deletable_below = self.deletable_below;
         led.with_log(move |_, log| {
-            log.delete_records(allowed.min(log.view().high_watermark()))?;
+            log.delete_records(deletable_below.min(log.view().high_watermark()))?;
             Ok(())
         })
         .await
@@ -163,7 +163,8 @@ impl Start {
 
         let led = &job.led;
         let now = context.clock.now();
-        // The time by which records expire. It is `None` while nothing may expire.
+        // The time against which retention measures the age of records. It is `None` while nothing
+        // may expire.
         let as_of = context.partitions.deletions().expiry_time(&context.clock);
         let inspecting = led.with_log(move |_, log| {
             // Applies local retention first: after a long mirror pause, it often leaves no records to keep.
@@ -172,7 +173,9 @@ impl Start {
             }
             let is_empty = log.log_start_offset() == log.log_end_offset();
             // A compacted log or an open transaction cannot do without the missed records.
-            Ok((is_empty, log.settings().compact || log.producers().oldest_transaction().is_some()))
+            let needs_every_record =
+                log.settings().compact || log.producers().oldest_transaction().is_some();
+            Ok((is_empty, needs_every_record))
         });
         let (is_empty, needs_every_record) = inspecting.await?;
 
@@ -186,12 +189,13 @@ impl Start {
             )));
         }
 
-        // `is_planted` switches on a deliberate bug, which the simulator must find. If the source has
-        // reported a start on this connection before, the start was seen to move, which is a deletion.
+        // If the source has reported an earlier start on this connection, it has deleted the
+        // records since, and not lost them.
+        let has_start_moved = self.first_seen.is_some();
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
         let restarts_at_source_start = is_empty
             || is_planted("mirror-adopts-start")
-            || (self.found.is_some()
-                && Policies::default().follows(context, connection, led).await?);
+            || (has_start_moved && Policies::default().follows(context, connection, led).await?);
         let halt = if restarts_at_source_start {
             led.move_end(context, start).await
         } else if needs_every_record {
@@ -229,15 +233,14 @@ impl Start {
         let led = &job.led;
         let view = job.led.replica.view().await?;
         let start = view.log_start_offset();
-        // `seen` is the source's log start offset.
         // Nothing is missing unless the source's log starts before the local one.
-        if !(0..start).contains(&self.seen) {
+        if !(0..start).contains(&self.last_seen) {
             return Ok(None);
         }
 
         let mut written_at = None;
         // Takes the time of the newest missing batch, or of the oldest if compaction has left a gap there.
-        for offset in [start - 1, self.seen] {
+        for offset in [start - 1, self.last_seen] {
             let bytes = asking::batch(connection, job, offset).await?;
             let header = first_batch(&bytes).map(|batch| *batch.header());
             written_at = header
@@ -256,12 +259,12 @@ impl Start {
         // have deleted a record of this age, nothing is wrong.
         let expected = ours.after_copy(theirs.unwrap_or(ours), &led.link(context));
         if expected.explains(context.clock.now().saturating_sub(written_at), view.size()) {
-            return Ok(Some(start - self.seen));
+            return Ok(Some(start - self.last_seen));
         }
 
         let why = format!(
             "It lacks the offsets {} to {}, which the source has and its retention keeps. Check the retention here.",
-            self.seen,
+            self.last_seen,
             start - 1
         );
         let is_allowed = false;

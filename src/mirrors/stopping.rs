@@ -34,8 +34,8 @@ pub(super) async fn check_for_switch(
     Ok(())
 }
 
-/// Checks whether a caught-up partition can stop. If so, the error is its stop report. Otherwise
-/// the result says why it must wait.
+/// Returns the reason why a caught-up partition must wait before it stops. If nothing is in the
+/// way, the partition halts: the error is then its stop report.
 ///
 /// Its log was compared with the source's when the stop began, since a change of the mirror's phase
 /// resets the fetch state.

@@ -74,7 +74,7 @@ pub(super) struct Guard {
     /// Whether the log was empty when it was compared with the source's, and has not caught up since.
     is_first_copy: bool,
     /// The source's retention settings, and when they were fetched.
-    theirs: Option<(Instant, Retention)>,
+    cached_retention: Option<(Instant, Retention)>,
 }
 
 fn is_empty(led: &LedPartition) -> bool {
@@ -89,12 +89,12 @@ impl Guard {
             caught_up.at = Some(now);
             caught_up.goal = None;
         }
-        Self { is_first_copy, theirs: None }
+        Self { is_first_copy, cached_retention: None }
     }
 
     /// Records the source's end offset from a fetch sent at `asked_at`. True if the partition must report its
     /// [`CaughtUp`].
-    pub(super) fn note(
+    pub(super) fn note_source_end(
         &mut self,
         led: &LedPartition,
         source_end: Offset,
@@ -122,40 +122,40 @@ impl Guard {
         records: &[u8],
     ) -> Result<(), Halt> {
         let now = context.clock.now();
-        // An empty log has no key whose tombstone it could miss, so its time starts now.
+        // An empty log has no key whose tombstone it could miss, so it counts as caught up now.
         if is_empty(led) {
-            // `theirs` caches the source's retention settings, and stays valid.
-            *self = Self { theirs: self.theirs, ..Self::new(led, now) };
+            *self = Self { cached_retention: self.cached_retention, ..Self::new(led, now) };
             // Have the controller store that time before the first record arrives. A report halts
             // the partition, so a later one would interrupt the initial mirroring.
             let is_due = must_report(led, &led.progress.lock().caught_up);
-            return if is_due { Err(led.request_new_epoch(0)) } else { Ok(()) };
+            return if is_due { Err(led.report_progress()) } else { Ok(()) };
         }
 
+        let has_gaps = end_of_gaps(records, end).is_some();
         // `is_planted` switches on a deliberate bug, which the simulator must find.
-        if end_of_gaps(records, end).is_none()
-            || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones")
-        {
+        if !has_gaps || vltava_runtime::faults::is_planted("mirror-outlasts-tombstones") {
             return Ok(());
         }
 
         let ours = Retention::from_log_config(&led.replica.settings().config);
-        let theirs =
-            match self.theirs.filter(|(asked_at, _)| asked_at.elapsed() < SETTINGS_CACHE_TIME) {
-                Some((_, theirs)) => theirs,
-                None => {
-                    // If the source does not show its settings, assume that they equal the local ones.
-                    let theirs =
-                        asking::retention(connection, led.source_name()).await?.unwrap_or(ours);
-                    self.theirs = Some((Instant::now(), theirs));
-                    theirs
-                }
-            };
+        let cached =
+            self.cached_retention.filter(|(asked_at, _)| asked_at.elapsed() < SETTINGS_CACHE_TIME);
+        let theirs = match cached {
+            Some((_, theirs)) => theirs,
+            None => {
+                // If the source does not show its settings, assume that they equal the local ones.
+                let theirs =
+                    asking::retention(connection, led.source_name()).await?.unwrap_or(ours);
+                self.cached_retention = Some((Instant::now(), theirs));
+                theirs
+            }
+        };
 
         let behind_ms = now.saturating_sub(led.progress.lock().caught_up.at.unwrap_or(0));
-        if !may_have_missed_tombstones(behind_ms, theirs.tombstones_ms, self.is_first_copy)
-            || !(ours.compacts || theirs.compacts)
-        {
+        let is_too_far_behind =
+            may_have_missed_tombstones(behind_ms, theirs.tombstones_ms, self.is_first_copy);
+        let is_compacted = ours.compacts || theirs.compacts;
+        if !is_too_far_behind || !is_compacted {
             return Ok(());
         }
 

@@ -49,12 +49,12 @@ struct SourceAcls {
 /// cluster: because they are not copied, or are for a group or role that lacks members here.
 async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientError> {
     let theirs = acls::describe(&mut round.source, acls::any()).await?;
-    // `has_groups` says whether this cluster applies ACLs for groups and roles to their members,
-    // and `applies_user_groups` whether either cluster may. Apache Kafka only stores such ACLs.
-    let has_groups = round.context.config.load().authorizer_groups_enable();
-    let names_groups = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
-    let applies_user_groups =
-        has_groups || (names_groups && Box::pin(may_have_groups(&mut round.source)).await?);
+    // Find out whether this cluster, or else the source, applies the ACLs of groups and roles to
+    // their members. Apache Kafka only stores such ACLs.
+    let applies_groups_here = round.context.config.load().authorizer_groups_enable();
+    let has_group_acls = theirs.iter().any(|acl| is_group_or_role(&acl.principal));
+    let applies_user_groups = applies_groups_here
+        || (has_group_acls && Box::pin(may_have_groups(&mut round.source)).await?);
 
     let image = round.context.image();
     // The roles that have members at the source which they lack here.
@@ -68,13 +68,16 @@ async fn read_source_acls(round: &mut Round<'_>) -> Result<SourceAcls, ClientErr
     let filter = round.link.filter("acls");
     let mut wanted = Vec::new();
     let mut ineffective_denials = Vec::new();
-    // Memberships in roles and rights to masked fields are never copied.
-    for acl in
-        theirs.into_iter().filter(|acl| acl.bound_role().is_none() && !acl.is_about_masked_fields())
-    {
+    for acl in theirs {
+        // Memberships in roles and rights to masked fields are never copied.
+        let is_membership = acl.bound_role().is_some();
+        if is_membership || acl.is_about_masked_fields() {
+            continue;
+        }
+
         // A denial for a role holds only for those who have the role here too.
-        let holds_here = has_groups && !incomplete_roles.contains(&acl.principal);
-        if applies_user_groups && acl.is_group_denial() && !holds_here {
+        let takes_effect_here = applies_groups_here && !incomplete_roles.contains(&acl.principal);
+        if applies_user_groups && acl.is_group_denial() && !takes_effect_here {
             ineffective_denials.push(acl.clone());
         }
         if machine::is_acl_wanted(&acl, &filter) {
@@ -100,7 +103,7 @@ async fn differences<T>(
     let mut ours = by_fingerprint(ours, identify);
 
     let [missing, gone] = round
-        .trace(part, &theirs.keys().cloned().collect(), &ours.keys().cloned().collect())
+        .plan_copies(part, &theirs.keys().cloned().collect(), &ours.keys().cloned().collect())
         .await?;
     let missing = missing.iter().filter_map(|key| theirs.remove(key)).collect();
     let gone = gone.iter().filter_map(|key| ours.remove(key)).collect();
@@ -144,7 +147,7 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         return Ok(());
     }
 
-    // For the same reason, grants are removed before denials.
+    // For the same reason, grants are removed before denials (`false` sorts first).
     gone.sort_by_key(|acl| acl.permission_type == DENY);
     for chunk in gone.chunks(BATCH) {
         let deleted: Vec<_> =

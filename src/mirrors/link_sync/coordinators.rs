@@ -56,10 +56,11 @@ pub(super) struct Wanted<'a> {
     pub(super) except: Option<u32>,
 }
 
-/// The mark that is stored with offsets copied from `cluster`. `is_back` distinguishes offsets that
-/// return to the cluster that wrote the records from those that follow mirrored records.
-pub(super) fn origin(cluster: &str, is_back: bool) -> u32 {
-    checksum(cluster.as_bytes()) << 2 | if is_back { 2 } else { 1 }
+/// The mark that is stored with offsets copied from `cluster`. `are_own_topics` distinguishes
+/// offsets that return to the cluster that wrote the records from those that follow mirrored
+/// records.
+pub(super) fn origin(cluster: &str, are_own_topics: bool) -> u32 {
+    checksum(cluster.as_bytes()) << 2 | if are_own_topics { 2 } else { 1 }
 }
 
 fn origin_tags(origin: Option<u32>) -> UnknownTags {
@@ -244,16 +245,22 @@ async fn write_share(
     }
 }
 
+/// The result of a commit that the sync makes for a group.
+pub(super) enum WriteOutcome {
+    Done,
+    /// The coordinator has refused, because the group has members or is of another kind.
+    GroupInUse,
+}
+
 /// Commits `offsets` for the group `name`. They are marked with their `origin`, the cluster from
-/// which they are copied, so that they are never copied back there. Returns false if the
-/// coordinator refuses because the group has members, or is of another kind.
+/// which they are copied, so that they are never copied back there.
 pub(super) async fn write(
     cluster: &mut Cluster,
     kind: Kind,
     name: &str,
     offsets: &Offsets,
     origin: Option<u32>,
-) -> Result<bool, ClientError> {
+) -> Result<WriteOutcome, ClientError> {
     let written = match kind {
         Kind::Share => write_share(cluster, name, offsets).await,
         Kind::Consumer => {
@@ -278,7 +285,9 @@ pub(super) async fn write(
 
     let in_use = [ErrorCode::UnknownMemberId, ErrorCode::NonEmptyGroup, ErrorCode::GroupIdNotFound];
     match written {
-        Err(error) if error.code().is_some_and(|code| in_use.contains(&code)) => Ok(false),
-        other => other.map(|()| true),
+        Err(error) if error.code().is_some_and(|code| in_use.contains(&code)) => {
+            Ok(WriteOutcome::GroupInUse)
+        }
+        other => other.map(|()| WriteOutcome::Done),
     }
 }

@@ -36,14 +36,14 @@ pub(super) fn is_current(context: &Context, mirrored: &Mirrored) -> bool {
 pub(super) struct Fence {
     valid_until: BTreeMap<TopicId, Instant>,
     /// Whether the last confirmation request was refused, or got no response.
-    pub(super) is_closed: bool,
+    pub(super) has_failed: bool,
 }
 
 impl Fence {
     /// Fails unless the controller has all `topics` in the same mirror states as at the start of
     /// the sync round. A topic that was confirmed within the last [`LEASE`] is not asked about
     /// again.
-    pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
+    pub(super) async fn confirm(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
         let now = Instant::now();
         let mut unconfirmed = BTreeMap::new();
         for (topic, mirror) in topics.iter().copied() {
@@ -59,9 +59,9 @@ impl Fence {
             });
             let request = alter_request(resources.collect());
 
-            // `is_closed` tells the caller that a confirmation has failed. It is set before the
-            // request, so that it also stays set if the caller's timeout cancels this function.
-            self.is_closed = true;
+            // Set the flag before the request, so that it also stays set if the caller's timeout
+            // cancels this function.
+            self.has_failed = true;
             let Ok(Ok(answer)) = timeout(CONFIRM_TIMEOUT, context.controller.send(request)).await
             else {
                 return Err("No controller has confirmed the state of the topics.".to_owned());
@@ -72,7 +72,7 @@ impl Fence {
                         .to_owned(),
                 );
             }
-            self.is_closed = false;
+            self.has_failed = false;
             self.valid_until.extend(chunk.iter().map(|(id, _)| (*id, now + LEASE)));
         }
         Ok(())

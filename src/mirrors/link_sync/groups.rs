@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::coordinators::{self, Listed, Offsets, Wanted};
+use super::coordinators::{self, Listed, Offsets, Wanted, WriteOutcome};
 use super::fence::{Fence, is_current};
 use super::machine::{self, Arrived, Ceiling, Written};
 use super::{
@@ -52,7 +52,7 @@ pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
 }
 
 /// Removes the offsets of topics whose mirror state has changed: after a stop they belong to this cluster's consumers.
-async fn keep_current(
+async fn drop_offsets_of_changed_topics(
     context: &Context,
     fence: &mut Fence,
     topics: &BTreeMap<&str, &Mirrored>,
@@ -62,7 +62,7 @@ async fn keep_current(
         topics.get(partition.topic.as_str()).copied().filter(|topic| is_current(context, topic))
     };
     let touched: Vec<&Mirrored> = offsets.keys().filter_map(current).collect();
-    fence.pass(context, &touched).await?;
+    fence.confirm(context, &touched).await?;
     offsets.retain(|partition, _| current(partition).is_some());
     Ok(())
 }
@@ -99,15 +99,15 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
 /// their log was truncated or failed over. Such a group would otherwise skip records. Once that has
 /// succeeded for all groups, the controller is told to forget the truncation points.
 ///
-/// `written` tells which offsets the sync has copied itself, and `fence` has the controller confirm
-/// a topic's state before each write.
+/// `copied_offsets` tells which offsets the sync has copied itself, and `fence` has the controller
+/// confirm a topic's state before each write.
 pub(super) async fn rewind(
     context: &Context,
     link: &Link,
     here: &mut Cluster,
     fence: &mut Fence,
     topics: &[Mirrored],
-    written: &Written,
+    copied_offsets: &Written,
 ) -> Ended {
     let image = context.image();
     let filter = link.filter("groups");
@@ -127,22 +127,25 @@ pub(super) async fn rewind(
             let offsets = coordinators::read(here, chunk, wanted).await.map_err(in_this_cluster)?;
             for (group, ours) in offsets {
                 let mut changes = match &ours {
-                    Ok(ours) => rewound_offsets(&group, ours, &ceilings, &topics_by_name, written),
+                    Ok(ours) => {
+                        rewound_offsets(&group, ours, &ceilings, &topics_by_name, copied_offsets)
+                    }
                     Err(_) => Offsets::new(),
                 };
                 // Drop the changes for topics whose mirror state has changed since the round began.
-                keep_current(context, fence, &topics_by_name, &mut changes).await?;
+                drop_offsets_of_changed_topics(context, fence, &topics_by_name, &mut changes)
+                    .await?;
 
-                // `Ok(false)` means that the group has members. The other groups are still rewound, and the
-                // first error is returned at the end.
-                let done = if changes.is_empty() {
-                    ours.map(|_| true)
+                let result = if changes.is_empty() {
+                    // There is nothing to write, but a failure to read the offsets still counts.
+                    ours.map(|_| WriteOutcome::Done)
                 } else {
                     coordinators::write(here, kind, &group, &changes, None).await
                 };
-                outcome = outcome.and(match done {
-                    Ok(true) => Ok(()),
-                    Ok(false) => Err(format!(
+                // The other groups are still rewound, and the first error is returned at the end.
+                outcome = outcome.and(match result {
+                    Ok(WriteOutcome::Done) => Ok(()),
+                    Ok(WriteOutcome::GroupInUse) => Err(format!(
                         "'{group}': It would skip records. It is moved back when it has no members \
                          here, so stop its consumers."
                     )),
@@ -153,9 +156,9 @@ pub(super) async fn rewind(
     }
     outcome?;
 
-    let rewound_topics = topics
-        .iter()
-        .filter(|mirrored| awaits_rewind(&image, &mirrored.0) && is_current(context, mirrored));
+    let rewound_topics = topics.iter().filter(|mirrored @ (topic, _)| {
+        awaits_rewind(&image, topic) && is_current(context, mirrored)
+    });
     let reports = rewound_topics.map(|(topic, mirror)| {
         let generation = [("generation", Some(mirror.generation.to_string()))];
         resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
@@ -170,12 +173,12 @@ fn rewound_offsets(
     ours: &Offsets,
     ceilings: &BTreeMap<TopicPartition, Ceiling>,
     topics: &BTreeMap<&str, &Mirrored>,
-    written: &Written,
+    copied_offsets: &Written,
 ) -> Offsets {
     let mut changes = Offsets::new();
     for (partition, committed) in ours {
         let Some(ceiling) = ceilings.get(partition) else { continue };
-        let last_copied = written.get(group, partition, generation(topics, partition));
+        let last_copied = copied_offsets.get(group, partition, generation(topics, partition));
         if let Some(rewound) =
             machine::rewound(committed, last_copied == Some(committed.offset), *ceiling)
         {
@@ -189,11 +192,11 @@ fn rewound_offsets(
 /// get: up to its last stable offset. Partitions that still await a truncation are left out, and
 /// so are those whose leader does not answer.
 ///
-/// `is_back` says that the topics are this cluster's own, which the source mirrors.
+/// `are_own_topics` says that the topics belong to this cluster, and the source mirrors them.
 async fn arrived(
     round: &mut Round<'_>,
     topics: &[Mirrored],
-    is_back: bool,
+    are_own_topics: bool,
 ) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
     let image = round.context.image();
     let mut arrived = BTreeMap::new();
@@ -206,7 +209,9 @@ async fn arrived(
         // that were synced beyond a truncation point would later be mistaken for old ones, and
         // rewound.
         let ready = chunk.iter().filter(|(topic, _)| {
-            !has_truncation_points(&image, topic) || awaits_rewind(&image, topic)
+            let is_partly_truncated =
+                has_truncation_points(&image, topic) && !awaits_rewind(&image, topic);
+            !is_partly_truncated
         });
         // The partitions that need no truncation, each with its state in the metadata.
         let stored = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect_map();
@@ -233,7 +238,7 @@ async fn arrived(
             };
 
             if let Some(stop) = stored.stop.as_ref()
-                && !is_back
+                && !are_own_topics
             {
                 if round.occasion == RoundReason::GracefulStop && end < stop.at.offset {
                     round.fail(
@@ -258,11 +263,11 @@ async fn arrived(
 /// The data that all groups share during one round of the offset sync.
 struct Scope<'a> {
     /// The name of each topic here, by that at the source.
-    renamed: BTreeMap<String, &'a str>,
+    local_names: BTreeMap<String, &'a str>,
     topics: BTreeMap<&'a str, &'a Mirrored>,
     arrived: BTreeMap<TopicPartition, Arrived>,
     /// Whether the topics are this cluster's own.
-    is_back: bool,
+    are_own_topics: bool,
     /// The [`coordinators::origin`] that the copied offsets are marked with.
     origin: u32,
 }
@@ -279,14 +284,14 @@ async fn own_topics(round: &mut Round<'_>) -> Result<(Vec<Mirrored>, String), St
 }
 
 /// Syncs the groups' offsets for the `mirrored` topics, and for this cluster's own topics that the
-/// source mirrors. `written` remembers the offsets that the sync has copied.
+/// source mirrors. `copied_offsets` remembers the offsets that the sync has copied.
 ///
 /// In the last round of a graceful stop, it also fails if a group may have been missed, or if a
 /// topic has changed meanwhile.
 pub(super) async fn copy(
     round: &mut Round<'_>,
     mirrored: &[Mirrored],
-    written: &mut Written,
+    copied_offsets: &mut Written,
 ) -> Ended {
     if mirrored.is_empty() {
         return Ok(());
@@ -294,23 +299,28 @@ pub(super) async fn copy(
 
     // A failover has done its rewind before the round.
     if round.occasion != RoundReason::FailOver
-        && let Err(why) =
-            rewind(round.context, round.link, &mut round.here, &mut round.fence, mirrored, written)
-                .await
+        && let Err(why) = rewind(
+            round.context,
+            round.link,
+            &mut round.here,
+            &mut round.fence,
+            mirrored,
+            copied_offsets,
+        )
+        .await
     {
         round.outcome.problem = Some(why);
     }
 
     // Go on only with the topics that still exist at the source, and were not re-created there.
-    let topics = round.confirmed(mirrored).await?;
+    let topics = round.existing_at_source(mirrored).await?;
     let filter = round.link.filter("groups");
-    // The last round must read stable offsets: none that an open transaction may still change.
-    let is_stable = round.occasion == RoundReason::GracefulStop;
+    let is_last_round = round.occasion == RoundReason::GracefulStop;
     let mut listed = Listed::new();
     let mut outcome =
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
 
-    if is_stable {
+    if is_last_round {
         // A group whose coordinator is moving may be missing from the source's list, so local groups are listed too.
         let mut local = Listed::new();
         let here = coordinators::list(&mut round.here, &filter, &mut local).await;
@@ -319,29 +329,32 @@ pub(super) async fn copy(
         listed.entry(kind).or_default().extend(local.remove(&kind).unwrap_or_default());
     }
 
-    // There are two passes. The first is for the mirrored topics. The second (`is_back`) brings
-    // back the offsets of groups that read this cluster's own topics at the source.
+    // There are two passes. The first is for the mirrored topics. The second brings back the
+    // offsets of groups that read this cluster's own topics at the source.
     let (own_topics, source_id) = own_topics(round).await?;
-    for (topics, is_back) in [(&topics, false), (&own_topics, true)] {
+    for (topics, are_own_topics) in [(&topics, false), (&own_topics, true)] {
         if topics.is_empty() {
             continue;
         }
-        let arrived = arrived(round, topics, is_back).await?;
+        let arrived = arrived(round, topics, are_own_topics).await?;
         // The mark that is stored with each copied offset, and tells where it came from.
-        let origin = coordinators::origin(&source_id, is_back);
-        let renamed = topics
+        let origin = coordinators::origin(&source_id, are_own_topics);
+        let local_names = topics
             .iter()
-            .map(|mirrored| (name_at_source(mirrored), &*mirrored.0.name))
+            .map(|mirrored @ (topic, _)| (name_at_source(mirrored), &*topic.name))
             .collect_map();
-        let scope = Scope { renamed, topics: by_name(topics), arrived, is_back, origin };
+        let scope = Scope { local_names, topics: by_name(topics), arrived, are_own_topics, origin };
         let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
 
-        // Offsets that the source has copied from this cluster must not come back.
-        let except = Some(coordinators::origin(&round.context.cluster_id, !is_back));
+        // Offsets that the source has copied from this cluster must not come back. The flag in
+        // their mark is the opposite, because this cluster's own topics are the source's mirrored
+        // ones.
+        let except = Some(coordinators::origin(&round.context.cluster_id, !are_own_topics));
         for (kind, groups) in listed.clone() {
             for chunk in Vec::from_iter(groups).chunks(BATCH) {
-                let wanted = Wanted { kind, topics: &names, is_stable, except };
-                copy_groups(round, &scope, chunk, wanted, written).await?;
+                // The last round must not read offsets that an open transaction may still change.
+                let wanted = Wanted { kind, topics: &names, is_stable: is_last_round, except };
+                copy_groups(round, &scope, chunk, wanted, copied_offsets).await?;
             }
         }
     }
@@ -350,14 +363,14 @@ pub(super) async fn copy(
         let (topic, _) = mirrored;
         is_current(round.context, mirrored) && !has_truncation_points(&round.context.image(), topic)
     };
-    if is_stable && !mirrored.iter().all(is_unchanged_and_rewound) {
+    if is_last_round && !mirrored.iter().all(is_unchanged_and_rewound) {
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
 }
 
 /// Decides which offsets `group` gets here, given those that it has at the source (`theirs`) and
-/// here (`ours`). Offsets that are equal already are noted in `written`, as copies.
+/// here (`ours`). Offsets that are equal already are noted in `copied_offsets`, as copies.
 ///
 /// An offset that is only a copy follows the source backwards too, while one that a local consumer
 /// has committed only moves forwards. `has_handed_over` says that a switch has moved this cluster's
@@ -368,30 +381,31 @@ fn offset_changes(
     theirs: Offsets,
     ours: &Offsets,
     has_handed_over: bool,
-    written: &mut Written,
+    copied_offsets: &mut Written,
 ) -> Offsets {
     let mut changes = Offsets::new();
     for (partition, their_offset) in theirs {
-        let Some(name) = scope.renamed.get(&partition.topic) else { continue };
+        let Some(name) = scope.local_names.get(&partition.topic) else { continue };
         let partition = TopicPartition::new(*name, partition.partition);
         let Some(arrived) = scope.arrived.get(&partition) else { continue };
 
-        let ours = ours.get(&partition).map(|committed| committed.offset);
+        let our_offset = ours.get(&partition).map(|committed| committed.offset);
         // The generation counts the mirror's starts. What was copied in an earlier one is ignored.
         let generation = generation(&scope.topics, &partition);
-        let last_copied = written.get(group, &partition, generation);
+        let last_copied = copied_offsets.get(group, &partition, generation);
         // An offset in one of this cluster's own topics is copied back only once. If the local one
         // differs afterwards, it may have been reset here on purpose.
-        if scope.is_back && last_copied == Some(their_offset.offset) {
+        if scope.are_own_topics && last_copied == Some(their_offset.offset) {
             continue;
         }
 
-        let is_copy = (last_copied == ours && !scope.is_back) || has_handed_over;
+        let is_copy = (last_copied == our_offset && !scope.are_own_topics) || has_handed_over;
         // The new offset is limited to the records that have arrived here.
-        if let Some(next) = machine::offset_to_commit(&their_offset, ours, is_copy, *arrived) {
+        if let Some(next) = machine::offset_to_commit(&their_offset, our_offset, is_copy, *arrived)
+        {
             changes.insert(partition, next);
-        } else if ours == Some(their_offset.offset) {
-            written.set(group, &partition, generation, their_offset.offset);
+        } else if our_offset == Some(their_offset.offset) {
+            copied_offsets.set(group, &partition, generation, their_offset.offset);
         }
     }
     changes
@@ -404,10 +418,10 @@ async fn copy_groups(
     scope: &Scope<'_>,
     names: &[String],
     wanted: Wanted<'_>,
-    written: &mut Written,
+    copied_offsets: &mut Written,
 ) -> Ended {
     // The source knows the topics by its own names.
-    let topics = &scope.renamed.keys().cloned().collect();
+    let topics = &scope.local_names.keys().cloned().collect();
     let found = coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await;
     let mut theirs = BTreeMap::new();
     for (group, offsets) in found.map_err(at_source)? {
@@ -439,10 +453,17 @@ async fn copy_groups(
         };
 
         let theirs = theirs.remove(&group).unwrap_or_default();
-        let mut changes = offset_changes(scope, &group, theirs, &ours, has_handed_over, written);
-        if !scope.is_back {
+        let mut changes =
+            offset_changes(scope, &group, theirs, &ours, has_handed_over, copied_offsets);
+        if !scope.are_own_topics {
             // Drop the offsets of topics that have stopped being mirrored since the round began.
-            keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
+            drop_offsets_of_changed_topics(
+                round.context,
+                &mut round.fence,
+                &scope.topics,
+                &mut changes,
+            )
+            .await?;
         }
         if changes.is_empty() {
             continue;
@@ -452,9 +473,9 @@ async fn copy_groups(
             coordinators::write(&mut round.here, wanted.kind, &group, &changes, Some(scope.origin))
                 .await;
         match result {
-            Ok(true) => {
+            Ok(WriteOutcome::Done) => {
                 for (partition, committed) in &changes {
-                    written.set(
+                    copied_offsets.set(
                         &group,
                         partition,
                         generation(&scope.topics, partition),
@@ -465,14 +486,16 @@ async fn copy_groups(
             }
             // The group has members here. That is an error only if a switch is about to move the
             // source's consumers, which need their offsets.
-            Ok(false) if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) => {
+            Ok(WriteOutcome::GroupInUse)
+                if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) =>
+            {
                 round.fail(
                     &group,
                     "It has members in this cluster too, so it cannot get the source's \
                      offsets. Stop its consumers here.",
                 );
             }
-            Ok(false) => round.outcome.skipped += 1,
+            Ok(WriteOutcome::GroupInUse) => round.outcome.skipped += 1,
             Err(error) => round.fail(&group, in_this_cluster(error)),
         }
     }

@@ -56,7 +56,7 @@ pub(super) async fn copy_schemas_for_readers(
     let local_names = BTreeMap::from_iter(ids.into_iter().filter_map(|id| {
         let mirror = mirrors::mirror_of(&image, id)
             .filter(|mirror| mirror.source_cluster == reading.cluster)?;
-        // The schemas of a renamed topic come only while it is mirrored.
+        // A topic that has another name at the source gets its schemas only while it is mirrored.
         let name = image
             .topics
             .name(id)
@@ -69,7 +69,7 @@ pub(super) async fn copy_schemas_for_readers(
     let rules = Rules::new(&context.config.load(), round.link);
     // The topics that have all their schemas. An error ends only the check of its topic.
     let mut complete = BTreeSet::new();
-    let mut ended = Ok(());
+    let mut outcome = Ok(());
     for (name, theirs) in answer.topics {
         let name = local_names.get(&name).cloned().unwrap_or(name);
         let Some(our_settings) = masks::settings_of(&image, &name) else { continue };
@@ -84,9 +84,9 @@ pub(super) async fn copy_schemas_for_readers(
             // The subject name strategies, one for keys and one for values, say which schemas a
             // topic uses, so both clusters need the same. But a source without masks or validation
             // has no reason to set them. Its default, `Topic` for both, then says nothing.
-            let is_stated =
+            let has_source_chosen =
                 rules.copies_masks(&theirs) || their_strategies != [NameStrategy::Topic; 2];
-            if is_stated && their_strategies != masks::strategies(our_settings) {
+            if has_source_chosen && their_strategies != masks::strategies(our_settings) {
                 let changes = rules.strategies(&theirs, Some(our_settings));
                 if changes.is_empty() || !mirrors::is_mirrored(&context.image(), &name) {
                     return Err(
@@ -104,16 +104,16 @@ pub(super) async fn copy_schemas_for_readers(
             // uses.
             let needed = their_schemas
                 .fingerprints(&|subject| masks::depends_on(&name, our_settings, subject));
-            if let Some(line) = our_schemas.lacking(needed).into_values().flatten().next() {
-                return Err(format!("This cluster lacks {line}."));
+            if let Some(version) = our_schemas.lacking(needed).into_values().flatten().next() {
+                return Err(format!("This cluster lacks {version}."));
             }
             complete.extend(image.topics.id(&name));
             Ok(())
         };
-        ended = ended.and(checking.await.map_err(|why| format!("'{name}': {why}")));
+        outcome = outcome.and(checking.await.map_err(|why| format!("'{name}': {why}")));
     }
 
     let released = doubts.into_iter().filter(|(id, _)| complete.contains(&id.topic_id));
     Doubts::in_context(context).settle(context, released);
-    ended
+    outcome
 }

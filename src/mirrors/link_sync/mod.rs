@@ -128,7 +128,7 @@ impl Round<'_> {
     }
 
     /// Those of `topics` that still exist at the source, and were not re-created there under the same name.
-    async fn confirmed(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
+    async fn existing_at_source(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
         let mut confirmed = Vec::new();
         for chunk in topics.chunks(BATCH) {
             let names: Vec<_> = chunk.iter().map(name_at_source).collect();
@@ -196,7 +196,7 @@ pub(super) struct LinkSync<'a> {
     context: &'a Arc<Context>,
     link: &'a Link,
     /// The offsets synced so far. The lock keeps two rounds from writing offsets at once.
-    written: Mutex<machine::Written>,
+    copied_offsets: Mutex<machine::Written>,
     schemas: Mutex<schemas::Reading>,
     refused: parking_lot::Mutex<growth::Refused>,
 }
@@ -212,7 +212,7 @@ impl<'a> LinkSync<'a> {
         }
 
         let refused = parking_lot::Mutex::default();
-        Self { context, link, written: Mutex::default(), schemas: Mutex::default(), refused }
+        Self { context, link, copied_offsets: Mutex::default(), schemas: Mutex::default(), refused }
     }
 
     /// Records, for each topic that was compared with the source, why it cannot get more partitions, if so.
@@ -280,7 +280,8 @@ impl<'a> LinkSync<'a> {
 
             let topics = self.live_topics(&image);
             let is_due = last_round_at.is_none_or(|last| last.elapsed() >= interval);
-            // Rewinds offsets soon after a failback's truncation, before consumers have made new progress here.
+            // After a failback's truncation, the groups' offsets must be moved back soon, before
+            // consumers make new progress here. So these topics do not wait for the next round.
             let truncated: Vec<_> = topics
                 .iter()
                 .filter(|(topic, mirror)| {
@@ -294,11 +295,10 @@ impl<'a> LinkSync<'a> {
                 self.round(RoundReason::Interval, &topics).await;
                 last_round_at = Some(Instant::now());
             } else if !truncated.is_empty() {
-                // `written` is the lock that sync rounds hold. Skip the rewind if one is running:
-                // that round rewinds by itself, and the offsets that it then copies must not be
-                // moved back.
-                if let Ok(written) = self.written.try_lock() {
-                    self.rewind(&truncated, &written).await;
+                // A sync round holds this lock while it copies offsets. Skip the rewind then: that
+                // round rewinds by itself, and the offsets that it copies must not be moved back.
+                if let Ok(copied_offsets) = self.copied_offsets.try_lock() {
+                    self.rewind(&truncated, &copied_offsets).await;
                 }
                 // These logs agree with the source's now, so they can get all of its settings.
                 self.round(RoundReason::Alignment, &truncated).await;
@@ -344,12 +344,12 @@ impl<'a> LinkSync<'a> {
         }
 
         // A sync round stuck on a dead source may hold the lock. It writes no more offsets for these topics.
-        let written = self.written.try_lock().ok();
+        let copied_offsets = self.copied_offsets.try_lock().ok();
         let none = machine::Written::default();
-        if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
+        if !self.rewind(topics, copied_offsets.as_deref().unwrap_or(&none)).await {
             return false;
         }
-        drop(written);
+        drop(copied_offsets);
 
         self.round(RoundReason::FailOver, topics).await;
         true
@@ -401,7 +401,7 @@ impl<'a> LinkSync<'a> {
 
     /// Rewinds the groups' offsets that are beyond a truncation or a stop. This needs no source.
     /// Returns false if the controller was asked to confirm the topics' state, and has not.
-    async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
+    async fn rewind(&self, topics: &[Mirrored], copied_offsets: &machine::Written) -> bool {
         let mut here = self.here();
         let mut fence = Fence::default();
         let work = Box::pin(groups::rewind(
@@ -410,12 +410,12 @@ impl<'a> LinkSync<'a> {
             &mut here,
             &mut fence,
             topics,
-            written,
+            copied_offsets,
         ));
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
             self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
         }
-        !fence.is_closed
+        !fence.has_failed
     }
 
     fn begin(&self, occasion: RoundReason, source: Cluster) -> Round<'a> {
@@ -461,18 +461,19 @@ impl<'a> LinkSync<'a> {
         let mut round = self.begin(occasion, source);
         for part in parts {
             // In a failover, all parts share one short time limit.
-            let end = match occasion {
+            let deadline = match occasion {
                 RoundReason::FailOver => began + FAIL_OVER_MAX,
                 _ => Instant::now() + PART_TIMEOUT,
             };
-            let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
+            let ended = until(deadline, Box::pin(self.copy(part, &mut round, topics))).await;
 
             let mut outcome = std::mem::take(&mut round.outcome);
             outcome.problem = ended.err().or(outcome.problem);
-            let holds_up =
+            // `lacks_consent` says that masked fields would be lost, and nobody has agreed to that.
+            let blocks_stop =
                 (part == Part::Groups && outcome.problem.is_some()) || round.lacks_consent;
             self.note(part, outcome);
-            if holds_up && occasion == RoundReason::GracefulStop {
+            if blocks_stop && occasion == RoundReason::GracefulStop {
                 return false;
             }
         }
@@ -485,7 +486,7 @@ impl<'a> LinkSync<'a> {
             Part::Groups => {
                 let running: Vec<_> =
                     topics.iter().filter(|(_, mirror)| is_running(mirror)).cloned().collect();
-                groups::copy(round, &running, &mut *self.written.lock().await).await
+                groups::copy(round, &running, &mut *self.copied_offsets.lock().await).await
             }
             Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await.map(drop),
             Part::Settings => {

@@ -93,7 +93,7 @@ impl Round<'_> {
     /// `theirs` are the wanted items of the source, and `ours` the items here. An item that this
     /// cluster has created is not copied back, until this cluster has handed its clients over to the
     /// source: from then on, all items count as the source's.
-    pub(super) async fn trace(
+    pub(super) async fn plan_copies(
         &mut self,
         part: Part,
         theirs: &BTreeSet<String>,
@@ -114,14 +114,16 @@ impl Round<'_> {
         let mut changes = Vec::new();
         for item in theirs {
             let origin = origins.get(item);
-            if origin == Some(&self.context.cluster_id) {
+            let is_from_here = origin == Some(&self.context.cluster_id);
+            if is_from_here {
                 continue;
             }
             let is_missing = !ours.contains(item);
             if is_missing {
                 missing.insert(item.clone());
             }
-            if (has_handed_over || is_missing) && !recorded.contains_key(item.as_str()) {
+            let counts_as_copy = has_handed_over || is_missing;
+            if counts_as_copy && !recorded.contains_key(item.as_str()) {
                 // The entry has two lines: the item's origin, and the cluster from which it is
                 // copied. An item that the source has not copied from elsewhere has its origin
                 // there.
@@ -171,9 +173,10 @@ impl Round<'_> {
                 .and_then(|mut response| response.responses.pop());
             // A controller of an earlier release stores no origins, and answers `UNKNOWN_TOPIC_ID`.
             // That counts as success.
-            if !response.is_some_and(|response| {
+            let has_succeeded = response.is_some_and(|response| {
                 [0, ErrorCode::UnknownTopicId.code()].contains(&response.error_code)
-            }) {
+            });
+            if !has_succeeded {
                 return Err(
                     "The controller has not stored from which cluster the copies come, so \
                      nothing was copied. The next sync round tries again."

@@ -39,7 +39,7 @@ const UNREADABLE: &str = "This broker cannot read its own schemas.";
 #[derive(Default)]
 pub(super) struct Reading {
     topic: TopicId,
-    next: Offset,
+    next_offset: Offset,
     state: State,
     /// The id of the source's cluster.
     pub(super) cluster: String,
@@ -90,8 +90,8 @@ impl Reading {
                     answer => answer?,
                 };
                 self.cluster = answer.side.id;
+                // The listing is subject to the same size limit as the keys of the topic's records.
                 self.key_bytes = answer.schemas.len();
-                // The listing is subject to the same size limit as the topic's records.
                 self.check_size(Instant::now())?;
                 State::from_listing(&answer.schemas).map_err(ClientError::Protocol)?
             }
@@ -139,16 +139,16 @@ impl Reading {
             // Fails once too much has been read: the whole registry is held in memory.
             self.check_size(Instant::now())?;
             let request =
-                fetch::request([Target::from(&partition).read_from(self.next, FETCH_BYTES)]);
+                fetch::request([Target::from(&partition).read_from(self.next_offset, FETCH_BYTES)]);
             let data = fetch::send(&*leader, &request).await?.pop().ok_or_else(no_leader)?;
             if data.error_code == ErrorCode::OffsetOutOfRange.code() {
                 // The error still ends this call. The next one reads from the new start.
-                let next = list_offset(source, &partition, EARLIEST, 0).await?;
-                *self = Self { topic: self.topic, next, ..Self::default() };
+                let next_offset = list_offset(source, &partition, EARLIEST, 0).await?;
+                *self = Self { topic: self.topic, next_offset, ..Self::default() };
             }
             ClientError::check(data.error_code, None)?;
 
-            let fetch_offset = self.next;
+            let fetch_offset = self.next_offset;
             let chunk =
                 Chunk::new(partition.clone(), fetch_offset, data.records.unwrap_or_default());
             chunk.records_within(BATCH_BYTES_MAX, |header, record| {
@@ -161,8 +161,10 @@ impl Reading {
                 }
                 ControlFlow::Continue(())
             })?;
-            self.next = chunk.end()?;
-            if self.next >= data.high_watermark || self.next == fetch_offset {
+            self.next_offset = chunk.end()?;
+
+            let has_made_progress = self.next_offset != fetch_offset;
+            if self.next_offset >= data.high_watermark || !has_made_progress {
                 return Ok(());
             }
         }
@@ -222,28 +224,31 @@ pub(super) async fn copy(
         .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;
 
-    // `source_name` is the name under which the result of the comparison is stored, and `only` has
-    // the fingerprints of the versions that may be copied, if not all may.
+    // This registry stores which of the source's versions it still lacks, under this name.
     let mut source_name = context_of(&link.name);
-    let mut only = None;
+    // The fingerprints of the versions that may be copied, or `None` if all may.
+    let mut allowed_fingerprints = None;
     // Without a prefix both clusters have the same subjects, so a schema must not return to its
     // origin.
     if link.prefix().is_none() {
         let ours = Registry::new(context.clone()).state().await.ok_or(UNREADABLE)?;
         let mut missing = BTreeSet::new();
         for (_, step) in theirs.copies_for(&ours) {
+            // There is a request for each version that this cluster lacks and can register.
             if let Ok(Some(request)) = step {
                 missing.insert(fingerprint(&request.body));
             }
         }
         if !missing.is_empty() {
             // Leaves out the schemas that come from this cluster, and stores the origins of the rest.
-            [missing, _] = round.trace(Part::Schemas, &missing, &BTreeSet::new()).await?;
+            [missing, _] = round.plan_copies(Part::Schemas, &missing, &BTreeSet::new()).await?;
         }
         source_name = reading.cluster.clone();
-        only = Some(missing);
+        allowed_fingerprints = Some(missing);
     }
-    let ours = store(context, link, &theirs, &source_name, only, &mut round.outcome).await?;
+    let ours =
+        store(context, link, &theirs, &source_name, allowed_fingerprints, &mut round.outcome)
+            .await?;
     Ok([theirs, ours])
 }
 
@@ -262,18 +267,13 @@ async fn store(
     let owner = owner::caller(link);
     let ours = registry.state().await.ok_or(UNREADABLE)?;
 
+    let may_copy = |body: &_| only.as_ref().is_none_or(|only| only.contains(&fingerprint(body)));
+
     // Each step is the request that would register one version here, or a conflict.
     for (subject, step) in theirs.copies_for(&ours) {
         outcome.seen += 1;
         match step {
-            // The version is missing here, but must not be copied.
-            Ok(Some(request))
-                if only
-                    .as_ref()
-                    .is_some_and(|only| !only.contains(&fingerprint(&request.body))) =>
-            {
-                outcome.skipped += 1
-            }
+            Ok(Some(request)) if !may_copy(&request.body) => outcome.skipped += 1,
             // This cluster has the version already.
             Ok(None) => {}
             Ok(Some(request)) => {
@@ -320,11 +320,12 @@ mod tests {
     #[test]
     fn a_topic_that_was_too_large_is_read_again() {
         let now = Instant::now();
-        let mut reading = Reading { next: 7, key_bytes: STATE_BYTES_MAX, ..Reading::default() };
+        let mut reading =
+            Reading { next_offset: 7, key_bytes: STATE_BYTES_MAX, ..Reading::default() };
         assert!(reading.check_size(now).is_ok());
         reading.key_bytes += 1;
         assert!(reading.check_size(now).is_err() && reading.check_size(now + PAUSE / 2).is_err());
         assert!(reading.check_size(now + PAUSE).is_ok());
-        assert_eq!((reading.next, reading.key_bytes), (0, 0));
+        assert_eq!((reading.next_offset, reading.key_bytes), (0, 0));
     }
 }

@@ -37,16 +37,17 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
     names.retain(|(name, _)| !mirrored_from_here.contains_key(name));
 
     // The local names of the topics that the link mirrors already, by their names at the source.
-    let renamed = live_names(&round.context.image(), &round.link.name);
+    let local_names = live_names(&round.context.image(), &round.link.name);
     for chunk in names.chunks(BATCH) {
         let image = round.context.image();
         let mut missing = Vec::new();
         for (theirs, their_id) in chunk {
             round.outcome.seen += 1;
-            let name = renamed.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
+            let name =
+                local_names.get(theirs).cloned().unwrap_or_else(|| round.link.name_here(theirs));
             if let Some(id) = image.topics.id(&name) {
-                // The name exists here. It is a "rival" unless it has, or once had, the records of
-                // the source's topic.
+                // A local topic has this name. It is in conflict with the source's topic unless it
+                // has, or once had, that topic's records.
                 let rival = describe_rival(&image, &round.link.name, id, *their_id);
                 if rival.is_some() || mirrors::mirror_of(&image, id).is_none() {
                     round.outcome.skipped += 1;
@@ -54,8 +55,8 @@ pub(super) async fn start_new(round: &mut Round<'_>) -> Ended {
                 if let Some(rival) = rival {
                     round.fail(theirs, format!("It is not mirrored, because '{name}' is {rival}. See docs/join/hub.md, or name it in mirror.topics.exclude."));
                 }
-            // A round starts only so many mirrors, so that it does not delay the sync of offsets.
             } else if round.outcome.copied < STARTS_MAX {
+                // The limit keeps a round's new mirrors from delaying the sync of offsets.
                 missing.push(name);
             }
         }
@@ -107,7 +108,7 @@ fn extent(image: &Image, mirrored: &Mirrored, occasion: RoundReason) -> Extent {
 /// fails over gets none with which it would retain fewer records (see [`extent`]).
 pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
     // Go on only with the topics that still exist at the source, and were not re-created there.
-    let confirmed = round.confirmed(topics).await?;
+    let confirmed = round.existing_at_source(topics).await?;
     let names: Vec<_> = confirmed.iter().map(name_at_source).collect();
     let mut answer = topic_settings::ask(&mut round.source, &names).await.map_err(at_source)?;
     let context = round.context;
@@ -162,7 +163,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
 
         if !resources.is_empty() {
             // The controller must confirm that these topics are still mirrored.
-            round.fence.pass(context, &touched).await?;
+            round.fence.confirm(context, &touched).await?;
             let request = alter_request(resources);
             for response in round.here.ask(&request).await.map_err(in_this_cluster)?.responses {
                 round.count(&response.resource_name, response.error_code, response.error_message);

@@ -58,8 +58,11 @@ pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &Lin
         };
         let error = Box::pin(fencing).await.err();
         link_sync.note_fencing(error.as_ref());
-        if matches!(error, Some(ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_)))
-        {
+        let is_refusal = matches!(
+            error,
+            Some(ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_))
+        );
+        if is_refusal {
             sleep(REFUSAL_PAUSE).await;
         }
     }
@@ -100,8 +103,10 @@ async fn fence(
         resource_with((TOPIC, &topic.name), "fence", entries)
     });
 
-    let mut failed = many::send(source, resources.collect(), TOPICS_MAX, false).await;
-    // A topic that the source no longer has takes no writes either.
+    let validate_only = false;
+    let mut failed = many::send(source, resources.collect(), TOPICS_MAX, validate_only).await;
+    // Keep only the failures. A topic that the source no longer has counts as fenced, since it
+    // takes no writes either.
     failed.retain(|_, result| {
         result.as_ref().is_err_and(|error| error.code() != Some(ErrorCode::UnknownTopicOrPartition))
     });

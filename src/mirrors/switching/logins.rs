@@ -46,7 +46,7 @@ pub(super) fn refusal(context: &Context, image: &Image, login: &Login) -> Option
         Some(_) => {}
     }
 
-    // A listener without SASL needs no further check.
+    // A listener that is not running, or has no SASL, gets no further check: `?` returns `None`.
     let security = context.listeners.lock().get(listener)?.upgrade()?.load_full();
     let server = &security.logins.as_ref()?.server;
     let refused =

@@ -73,8 +73,8 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
     authorize_question(call, &question).await?;
     let context = &*call.context;
     let image = context.image();
-    // Some answers say of this cluster, their `side`, no more than its id.
-    let only_id = Side::with_id(context.cluster_id.clone());
+    // A `Side` describes one of the two clusters. Some answers need only this cluster's id in it.
+    let side_with_id = Side::with_id(context.cluster_id.clone());
 
     let json = match question {
         // Questions about this cluster and its clients.
@@ -120,16 +120,16 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         // Questions for the sync and the connections of a link.
         Question::Origins(OriginsQuestion(part)) => {
             let origins = origins::all(&image, part);
-            reply::<OriginsQuestion>(OriginsAnswer { side: only_id, origins })
+            reply::<OriginsQuestion>(OriginsAnswer { side: side_with_id, origins })
         }
         Question::Mirrored(MirroredQuestion(cluster)) => {
             let mirrored = mirrored_from(call, &image, &cluster).await;
-            reply::<MirroredQuestion>(MirroredAnswer { side: only_id, mirrored })
+            reply::<MirroredQuestion>(MirroredAnswer { side: side_with_id, mirrored })
         }
         Question::Schemas => {
             let listing = ask_registry(call, "GET", "/copies", "").await;
             let schemas = listing.map_err(|why| invalid(&why))?;
-            reply::<SchemasQuestion>(SchemasAnswer { side: only_id, schemas })
+            reply::<SchemasQuestion>(SchemasAnswer { side: side_with_id, schemas })
         }
         Question::Topics(TopicsQuestion(link)) => {
             let mut source = Opened::new(context, &image, &link, &[]).await?.source;

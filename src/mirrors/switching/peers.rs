@@ -70,12 +70,11 @@ pub(crate) async fn connect(context: &Context, name: &str) -> Option<Arc<Connect
         };
         Some((cluster.any().await.ok()?, cluster))
     };
-    // Both are `None` after a failure.
-    let (connection, cluster) = connecting.await.unzip();
-
-    *successor = Successor {
-        failed_at: cluster.is_none().then(Instant::now),
-        client: cluster.map(|cluster| (link, cluster)),
+    let Some((connection, cluster)) = connecting.await else {
+        *successor = Successor { failed_at: Some(Instant::now()), client: None };
+        return None;
     };
-    connection
+
+    *successor = Successor { failed_at: None, client: Some((link, cluster)) };
+    Some(connection)
 }

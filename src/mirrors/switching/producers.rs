@@ -57,11 +57,9 @@ async fn ask_shards(
     for ((number, epoch), reply) in shards.into_iter().zip(replies) {
         // Ignore a shard that another broker has taken over meanwhile. The shard here may answer
         // before it learns of that, and its state is out of date.
-        if image
-            .topics
-            .partition(TRANSACTION_TOPIC, number)
-            .is_none_or(|partition| partition.leader_epoch != epoch)
-        {
+        let partition = image.topics.partition(TRANSACTION_TOPIC, number);
+        let is_still_led = partition.is_some_and(|partition| partition.leader_epoch == epoch);
+        if !is_still_led {
             continue;
         }
         match reply {

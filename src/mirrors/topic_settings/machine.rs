@@ -107,7 +107,7 @@ pub(crate) struct Rules {
     filter: Filter,
     has_authorizer: bool,
     /// The settings that the link gives its new topics.
-    given: Changes,
+    from_link: Changes,
 }
 
 impl Rules {
@@ -118,7 +118,7 @@ impl Rules {
             defaults,
             filter: link.filter("topic.properties"),
             has_authorizer: config.has_authorizer(),
-            given: link
+            from_link: link
                 .topic_settings()
                 .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
                 .collect(),
@@ -176,14 +176,16 @@ impl Rules {
             // Retention settings are always set on the topic. Others are left unset if both
             // clusters get the same value from a default. `None` unsets the setting.
             let default = self.defaults.get(key);
-            let new_value = match (RETAINING.contains(&key.as_str()), extent) {
+            let is_retention_setting = RETAINING.contains(&key.as_str());
+            let new_value = match (is_retention_setting, extent) {
                 // Only a deliberate bug, which the simulator must find, takes this arm.
                 _ if is_taken_for_unset(setting) => None,
                 (true, Extent::All) => Some(value.clone()),
                 // `widest` picks the one of two values that retains more records.
                 (true, _) => Some(widest(key, our_value.or(default).unwrap_or(value), value)),
                 (false, Extent::KeepMore) => continue,
-                (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
+                (false, _) if !setting.is_own() && default == Some(value) => None,
+                (false, _) => Some(value.clone()),
             };
             if new_value.as_ref() != our_value && refusal(key, value).is_none() {
                 changes.push((key.clone(), new_value));
@@ -223,7 +225,7 @@ impl Rules {
 
     /// The settings with which a mirrored topic is created. Even the retention settings that the link
     /// does not sync start with values that retain all of the source's records.
-    pub(crate) fn first(&self, theirs: &Theirs) -> Changes {
+    pub(crate) fn initial_settings(&self, theirs: &Theirs) -> Changes {
         let mut settings = self.changes(theirs, None, Extent::All);
         for key in RETAINING {
             let reported = theirs.get(key).filter(|setting| refusal(key, &setting.value).is_none());
@@ -246,10 +248,12 @@ impl Rules {
         let is_compacted =
             theirs.get("cleanup.policy").is_some_and(|setting| setting.value.contains("compact"))
                 && self.filter.matches("cleanup.policy");
-        let given =
-            self.given.iter().filter(|(key, _)| !is_compacted || key != "remote.storage.enable");
-        settings.retain(|(key, _)| self.given.iter().all(|(given_key, _)| given_key != key));
-        settings.extend(given.cloned());
+        let from_link = self
+            .from_link
+            .iter()
+            .filter(|(key, _)| !is_compacted || key != "remote.storage.enable");
+        settings.retain(|(key, _)| self.from_link.iter().all(|(link_key, _)| link_key != key));
+        settings.extend(from_link.cloned());
         settings
     }
 }
@@ -396,7 +400,8 @@ mod tests {
 
     #[test]
     fn a_new_topic_keeps_all_that_its_source_may_keep() {
-        let first = |source: &[(&str, &str)]| text(rules("retention.*").first(&theirs(source)));
+        let first =
+            |source: &[(&str, &str)]| text(rules("retention.*").initial_settings(&theirs(source)));
         assert_eq!(first(&[("retention.ms", MONTH)]), "retention.ms=2592000000");
         assert_eq!(first(&[("retention.ms", "1")]), "");
         assert_eq!(first(&[]), "retention.ms=-1");
