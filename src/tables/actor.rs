@@ -124,14 +124,12 @@ pub async fn run(
     let _ = admission.wait_for(|state| *state == Admission::Serve).await;
     let shared = Rc::new(Shared::new(&context, lake, remote));
 
-    // Changes whenever the broker has published a new image of the metadata.
     let mut metadata_changes = context.shown.subscribe();
     let mut previous_image = Arc::<Image>::default();
-    // The names of the topics that have a table.
-    let mut topic_names = BTreeSet::new();
+    let mut topics_with_tables = BTreeSet::new();
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
     // The replicas that this broker led in the last image, by topic.
-    let mut replicas: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
+    let mut led_before: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
     let mut other_tasks = JoinSet::new();
     // This task looks after the tables without a writer: turned off, or of a deleted topic.
     other_tasks.spawn_local(idle::run(shared.clone()));
@@ -143,7 +141,7 @@ pub async fn run(
 
         // The end offsets of a deleted topic are known only to its former leaders. So this broker
         // notes for the partitions that it has led how many of their records the table lacks.
-        for (id, led) in replicas.drain(..) {
+        for (id, led) in led_before.drain(..) {
             let is_deleted = image.topics.name(id).is_none();
             if is_deleted && !led.is_empty() {
                 let ends = led.iter().map(|replica| {
@@ -154,11 +152,11 @@ pub async fn run(
         }
 
         // Only a topic whose settings have changed can have got a table.
-        topic_names.extend(image.configs.differing_topics(&previous_image.configs));
-        topic_names.retain(|name| tables::mode(&image, name).is_some());
+        topics_with_tables.extend(image.configs.differing_topics(&previous_image.configs));
+        topics_with_tables.retain(|name| tables::mode(&image, name).is_some());
         let mut to_write = BTreeSet::new();
-        for topic in topic_names.iter().filter_map(|name| image.topics.by_name(name)) {
-            replicas.push((topic.id, led_replicas(&context, topic)));
+        for topic in topics_with_tables.iter().filter_map(|name| image.topics.by_name(name)) {
+            led_before.push((topic.id, led_replicas(&context, topic)));
             if topic.partition(0).is_some_and(|first| first.leader == context.node_id) {
                 to_write.insert(topic.id);
             }
@@ -176,7 +174,7 @@ pub async fn run(
 
         previous_image = image;
         // Limit how often this runs while the metadata changes quickly.
-        if !topic_names.is_empty() {
+        if !topics_with_tables.is_empty() {
             tokio::time::sleep(PAUSE).await;
         }
         // Cannot fail: the context owns the channel's sender.

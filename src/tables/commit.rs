@@ -97,8 +97,8 @@ impl<E: Entries> Table<'_, E> {
             schema.schema_id = ids.fold(0, i32::max).saturating_add(1);
         }
 
-        // The new snapshot has the manifests of the current one. Of each kind, those that the
-        // change touches are replaced by one new manifest.
+        // The new snapshot has the manifests of the current one. Those that the change touches are
+        // replaced by one new manifest of deletions, and one of data.
         let mut manifests = self.manifests().await?;
         for content in [DELETES, DATA] {
             let files =

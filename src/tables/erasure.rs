@@ -19,7 +19,7 @@ use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::DATA;
 use crate::iceberg::schema::Type;
 use crate::last::LiveDataFile;
-use crate::retention::COLLECTS;
+use crate::retention::GC_ENABLED;
 use crate::stored::{Group, Stored};
 use crate::table::Table;
 use vltava_protocol::tables::{METADATA_ENDING, file_name, sequence_in};
@@ -112,9 +112,9 @@ pub(crate) struct Erasure {
     /// Whether rows are really erased, and not only counted.
     executes: bool,
     /// The addresses of the manifests that are done.
-    manifests: BTreeSet<String>,
+    searched_manifests: BTreeSet<String>,
     /// The sequence numbers of the data files that are done. No commit adds two data files.
-    files: BTreeSet<Option<i64>>,
+    searched_files: BTreeSet<Option<i64>>,
     /// The number of rows found so far.
     rows: usize,
     /// The columns in which rows that stay have one of the values.
@@ -125,7 +125,7 @@ impl Erasure {
     /// Prepares the erasure of the rows that have one of `values` in one of `columns`.
     ///
     /// With `containing`, a text also matches if it merely contains a value. Without `executes`,
-    /// the rows are only counted.
+    /// the erasure is a dry run, which only counts the rows.
     pub(crate) fn new(
         columns: &[String],
         values: &[String],
@@ -153,8 +153,8 @@ impl Erasure {
             columns: columns.to_vec(),
             values,
             executes,
-            manifests: BTreeSet::new(),
-            files: BTreeSet::new(),
+            searched_manifests: BTreeSet::new(),
+            searched_files: BTreeSet::new(),
             rows: 0,
             traces: BTreeSet::new(),
         })
@@ -192,16 +192,14 @@ impl Erasure {
         deadline: Instant,
         moment: impl Fn() -> Moment,
     ) -> Result<Option<String>> {
-        // `self.manifests` has the manifests that are done. `self.files` has the data files that
-        // are done, by their sequence numbers, which are unique: no commit adds two data files.
         loop {
             if table.entry.is_external {
                 return Err("it is in another catalog: use DELETE there, rewrite its files and expire its snapshots".into());
             }
-            // An erasure must delete files. There is no time of expiry while deletions are paused.
-            if moment().expiry.is_none() || table.metadata.is_off(COLLECTS) {
+            let are_deletions_paused = moment().expiry.is_none();
+            if are_deletions_paused || table.metadata.is_off(GC_ENABLED) {
                 return Err(format!(
-                    "no file may be deleted: deletions are paused, or it has {COLLECTS}=false"
+                    "no file may be deleted: deletions are paused, or it has {GC_ENABLED}=false"
                 )
                 .into());
             }
@@ -209,7 +207,8 @@ impl Erasure {
             let ids = Arc::new(self.column_ids(&table.layout)?);
             let all_manifests = table.manifests().await?;
             let next = all_manifests.iter().find(|manifest| {
-                manifest.content == DATA && !self.manifests.contains(&manifest.manifest_path)
+                manifest.content == DATA
+                    && !self.searched_manifests.contains(&manifest.manifest_path)
             });
             let Some(manifest) = next else { break };
 
@@ -217,23 +216,29 @@ impl Erasure {
             // replaces only one file. The next round of the outer loop goes on from there.
             let mut change = None;
             for file in table.live_files(manifest, &all_manifests).await? {
-                if change.is_none() && !self.files.contains(&file.sequence) {
-                    if Instant::now() >= deadline {
-                        return Ok(None);
-                    }
-                    self.files.insert(file.sequence);
-                    change = self.search(table, file, &ids).await?;
+                // A sequence number identifies a data file, because no commit adds two.
+                if self.searched_files.contains(&file.sequence) {
+                    continue;
+                }
+                if Instant::now() >= deadline {
+                    return Ok(None);
+                }
+
+                self.searched_files.insert(file.sequence);
+                change = self.search(table, file, &ids).await?;
+                if change.is_some() {
+                    break;
                 }
             }
 
             let manifests = vec![manifest.manifest_path.clone()];
             let Some(change) = change else {
                 // No file of this manifest needs rewriting any more.
-                self.manifests.extend(manifests);
+                self.searched_manifests.extend(manifests);
                 continue;
             };
             // The rewritten file will have the next sequence number, and needs no further search.
-            self.files.insert(Some(table.metadata.last_sequence_number + 1));
+            self.searched_files.insert(Some(table.metadata.last_sequence_number + 1));
             table.commit(&Change { operation: "overwrite", manifests, ..change }, moment()).await?;
         }
 
@@ -244,19 +249,19 @@ impl Erasure {
         Ok(Some(self.report(&table.name, &table.entry.topic)))
     }
 
-    /// Searches the data file `living` in the columns with the `ids`, and counts the rows to erase.
+    /// Searches `data_file` in the columns with the `ids`, and counts the rows to erase.
     ///
     /// If the erasure is executed and the file needs it, writes a copy without those rows, and
     /// returns the change that puts it in the file's place.
     async fn search<E: Entries>(
         &mut self,
         table: &Table<'_, E>,
-        living: LiveDataFile,
+        data_file: LiveDataFile,
         ids: &Arc<BTreeSet<i32>>,
     ) -> Result<Option<Change>> {
-        let deleted = table.deleted(&living).await?;
+        let deleted = table.deleted(&data_file).await?;
         let mut erased = Vec::new();
-        let mut stored = Stored::open(&table.folder, &living.file).await?;
+        let mut stored = Stored::open(&table.folder, &data_file.file).await?;
         while let Some(group) = stored.next().await? {
             let values = self.values.clone();
             let ids = ids.clone();
@@ -280,12 +285,12 @@ impl Erasure {
         // A row that was replaced by an update is still in its file. It may hold the same person's
         // data under an earlier value, which the search cannot match, so rewrite such files too.
         let has_matches = erased.contains(&true);
-        let has_replaced_rows = living.deletions.is_some();
+        let has_replaced_rows = data_file.deletions.is_some();
         if !has_matches && !has_replaced_rows {
             return Ok(None);
         }
 
-        let change = table.rewrite(vec![living], &erased).await?;
+        let change = table.rewrite(vec![data_file], &erased).await?;
         Ok(Some(change))
     }
 
@@ -337,15 +342,14 @@ impl<E: Entries> Table<'_, E> {
             }
         }
 
-        // Metadata files and the hint have no rows, and stay. A file's name has the sequence number
-        // of the commit that it builds on, so one with the present number or a later one may belong
-        // to a commit that is under way.
         let is_unneeded = |url: &String| {
+            // Metadata files and `version-hint.text` have no rows, and stay.
             let has_no_rows =
                 [METADATA_ENDING, "version-hint"].iter().any(|part| file_name(url).contains(part));
-            !has_no_rows
-                && !needed.contains(file_name(url))
-                && sequence_in(url) < Some(self.mark.sequence)
+            // A file's name has the sequence number of the commit that it builds on. One with the
+            // present number, or a later one, may belong to a commit that is under way.
+            let may_be_uncommitted = sequence_in(url) >= Some(self.mark.sequence);
+            !has_no_rows && !may_be_uncommitted && !needed.contains(file_name(url))
         };
 
         let mut folders = self.folder.list(&format!("{}/data/", self.folder.url)).await?;

@@ -154,15 +154,18 @@ impl<E: Entries> Table<'_, E> {
         let (notes, others): (Vec<_>, Vec<_>) =
             listed.into_iter().partition(|url| url.ends_with(NOTE_ENDING));
 
-        // `number_below` returns the sequence number in a file's name, if that is below both its
-        // argument and the writers' last commit. Here that skips a note whose commit this version
-        // of the table does not show yet.
-        for url in notes.into_iter().filter(|url| self.number_below(url, i64::MAX).is_some()) {
+        for url in notes {
+            // Skip a note whose commit this version of the table does not show yet.
+            let is_committed = self.sequence_if_below(&url, i64::MAX).is_some();
+            if !is_committed {
+                continue;
+            }
+
             let Note { from, to, mut files } = self.folder.json(&url).await?;
             // Old manifests become candidates too, and old metadata files that the table no longer
-            // lists.
+            // lists. `i64::MAX` says that no manifest can list such a file.
             for other in &others {
-                if self.number_below(other, to).is_some() && !self.has_metadata_file(other) {
+                if self.sequence_if_below(other, to).is_some() && !self.has_metadata_file(other) {
                     files.insert(other.clone(), i64::MAX);
                 }
             }
@@ -170,7 +173,7 @@ impl<E: Entries> Table<'_, E> {
             // commits, so only the folders of the note's range are listed.
             for number in (from / COMMITS_IN_FOLDER..=to / COMMITS_IN_FOLDER).take(FOLDERS_MAX) {
                 for data_url in self.folder.list(&self.folder.data(number)).await? {
-                    if let Some(since) = self.number_below(&data_url, to) {
+                    if let Some(since) = self.sequence_if_below(&data_url, to) {
                         files.insert(data_url, since);
                     }
                 }
@@ -185,7 +188,7 @@ impl<E: Entries> Table<'_, E> {
     /// The sequence number or metadata version in the name of one of our own files, if it is below
     /// `end`. It must also be below the writers' last commit: a later file may belong to a commit
     /// that this version of the table does not show yet.
-    fn number_below(&self, url: &str, end: i64) -> Option<i64> {
+    fn sequence_if_below(&self, url: &str, end: i64) -> Option<i64> {
         // Another catalog names its metadata files like ours, and deletes them itself.
         let version = if self.entry.is_external { None } else { version_in(url) };
         sequence_in(url).or(version).filter(|number| *number < end.min(self.mark.sequence))
@@ -195,7 +198,7 @@ impl<E: Entries> Table<'_, E> {
     /// once, and only if it is recent enough to have one of them.
     async fn unused(&self, candidates: &DeletionCandidates) -> Result<Vec<String>> {
         // Each candidate comes with the lowest sequence number of a manifest that could list it.
-        let since = candidates.values().copied().min().unwrap_or(i64::MAX);
+        let oldest_sequence = candidates.values().copied().min().unwrap_or(i64::MAX);
         // Begin with all candidates, and strike out each one that is found. They are compared by
         // name.
         let mut unused = BTreeMap::from_iter(candidates.keys().map(|url| (file_name(url), url)));
@@ -205,9 +208,11 @@ impl<E: Entries> Table<'_, E> {
             unused.remove(file_name(&snapshot.manifest_list));
             for manifest in self.folder.manifests(snapshot).await? {
                 unused.remove(file_name(&manifest.manifest_path));
-                if manifest.sequence_number < since
-                    || !searched.insert(manifest.manifest_path.clone())
-                {
+                if manifest.sequence_number < oldest_sequence {
+                    continue;
+                }
+                let is_new = searched.insert(manifest.manifest_path.clone());
+                if !is_new {
                     continue;
                 }
 

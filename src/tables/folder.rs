@@ -181,7 +181,7 @@ pub(crate) fn data_files(manifests: &[Manifest]) -> i64 {
     manifests
         .iter()
         .filter(|manifest| manifest.content == DATA)
-        .map(|manifest| manifest.living() as i64)
+        .map(|manifest| manifest.live_file_count() as i64)
         .sum()
 }
 

@@ -12,7 +12,7 @@ use crate::Result;
 use crate::actor::Shared;
 use crate::catalog::Entries;
 use crate::orders::{Job, pause};
-use crate::retention::{COLLECTS, DAYS};
+use crate::retention::{DAYS, GC_ENABLED};
 use crate::table::Table;
 use crate::writer::{BACKOFF, moment, retention_ms};
 use vltava_metadata::support::{LAST_VALUES, TABLES};
@@ -21,7 +21,7 @@ use vltava_protocol::tables::Count;
 use vltava_protocol::types::{Offset, PartitionId, TopicId};
 
 /// The interval between two looks at the retention, in intervals of commits.
-const INTERVALS: u64 = 30;
+const COMMIT_INTERVALS_PER_RETENTION: u64 = 30;
 
 /// Whether a table has no writer, because its topic is deleted or its mode is off.
 fn is_idle(image: &Image, table: &str) -> bool {
@@ -38,9 +38,8 @@ pub(crate) async fn run(shared: Rc<Shared>) {
     let mut job = Job::default();
     let is_idle = |name: &str| is_idle(&context.image(), name);
     loop {
-        // The retention is applied once in `INTERVALS` commit intervals.
         let interval = u64::from(context.config.load().iceberg_commit_interval_ms().unsigned_abs());
-        let due = Instant::now() + Duration::from_millis(INTERVALS * interval);
+        let due = Instant::now() + Duration::from_millis(COMMIT_INTERVALS_PER_RETENTION * interval);
 
         // Serve orders until the retention is due. Without an order, an unfinished erasure is
         // forgotten.
@@ -54,13 +53,13 @@ pub(crate) async fn run(shared: Rc<Shared>) {
         }
 
         let image = context.image();
-        let first_able = image
+        let responsible_broker = image
             .cluster
             .alive_brokers()
             .map(|broker| broker.id)
             .filter(|&id| TABLES.is_on_broker(&image, id) && LAST_VALUES.is_on_broker(&image, id))
             .min();
-        if first_able != Some(context.node_id) {
+        if responsible_broker != Some(context.node_id) {
             continue;
         }
         for (table, _) in tables::entries(&image).filter(|(name, _)| is_idle(name)) {
@@ -81,7 +80,7 @@ async fn apply_retention(shared: &Shared, name: &str) -> Result<()> {
 
     table.drop_old_days(now).await?;
     table.expire(retention_ms(shared.context()), now).await?;
-    if !table.metadata.is_off(COLLECTS) {
+    if !table.metadata.is_off(GC_ENABLED) {
         table.sweep().await?;
     }
     Ok(())

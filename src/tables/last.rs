@@ -226,13 +226,11 @@ impl<E: Entries> Table<'_, E> {
             change.operation = "overwrite";
         }
 
-        // Then the rows with these keys in all older files. `by_high` has an entry for each key, so
-        // nothing is read if the turn has no keys.
+        // Then the rows with these keys in all older files.
+        let has_keys = !keys.by_high.is_empty();
         let keys = Arc::new(keys);
         let manifests = self.manifests().await?;
-        for manifest in
-            manifests.iter().filter(|manifest| manifest.content == DATA && !keys.by_high.is_empty())
-        {
+        for manifest in manifests.iter().filter(|manifest| has_keys && manifest.content == DATA) {
             for live in self.live_files(manifest, &manifests).await? {
                 let rows = self.rows_of(&keys, &live.file).await?;
                 if rows.is_empty() {
@@ -279,6 +277,8 @@ impl<E: Entries> Table<'_, E> {
             let highs = stored.numbers(group, high_column).await?;
             let row_count = highs.len();
             let keys = keys.clone();
+            // For each row whose first half matches: the row, and the second half and the partition
+            // of the key's newest record.
             let look_up = move |(row, high)| {
                 keys.by_high.get(&high).map(|newest| (row, newest.low, newest.partition))
             };
@@ -324,7 +324,8 @@ impl<E: Entries> Table<'_, E> {
         self.folder.upload(&mut upload, self.mark.sequence, &mut file).await?;
         let written = upload.expect("it has just begun").finish(file).await?;
 
-        // By equal bounds, readers know the one file to which it applies.
+        // Both bounds of the path column are the data file's path. That tells readers that these
+        // deletions apply to this one file.
         let bounds = vec![OfColumn { key: PATH_ID, value: bound(data_file.file_path.as_bytes()) }];
         Ok(DataFile {
             content: DELETES,

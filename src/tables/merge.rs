@@ -14,7 +14,7 @@ use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::{DATA, Manifest};
 use crate::last::LiveDataFile;
 use crate::stored::{Damaged, Stored, damaged};
-use crate::table::{MERGES, Table, is_own};
+use crate::table::{MERGE_ENABLED, Table, is_own};
 use vltava_protocol::tables::file_name;
 
 /// The number of files or manifests that are merged at once.
@@ -28,7 +28,7 @@ const ROWS_MAX: i64 = 4_000_000;
 
 /// Returns the first [`FILES`] items that are in the same class, if any class has so many. Items
 /// without a class are ignored.
-fn full_class<T, C: Ord>(items: Vec<T>, class_of: impl Fn(&T) -> Option<C>) -> Option<Vec<T>> {
+fn find_full_class<T, C: Ord>(items: Vec<T>, class_of: impl Fn(&T) -> Option<C>) -> Option<Vec<T>> {
     let mut classes: BTreeMap<C, Vec<T>> = BTreeMap::new();
     for item in items {
         let Some(class) = class_of(&item) else { continue };
@@ -68,7 +68,7 @@ fn choose_files(
 
     // A file's class is its range of sizes together with its columns. A file beyond the last range
     // has no class, and is not merged.
-    full_class(candidates, |LiveDataFile { file, .. }| {
+    find_full_class(candidates, |LiveDataFile { file, .. }| {
         let size = CLASS_BYTES.iter().find(|end| file.file_size_in_bytes < **end)?;
         // The second part of a file's name stands for its columns.
         let columns = file_name(&file.file_path).split('.').nth(1).map(str::to_owned);
@@ -88,38 +88,42 @@ impl<E: Entries> Table<'_, E> {
         moment: impl Fn() -> Moment,
     ) -> Result<()> {
         // The table's property `vltava.merge.enabled=false` leaves all merging to another engine.
-        while !self.metadata.is_off(MERGES) {
+        while !self.metadata.is_off(MERGE_ENABLED) {
             // Only the files of the manifest that still takes new files are merged.
-            let mut others = self.manifests().await?;
-            let Some(index) = self.find_open_manifest(&others, DATA, self.day(moment().now)) else {
+            let mut other_manifests = self.manifests().await?;
+            let Some(index) =
+                self.find_open_manifest(&other_manifests, DATA, self.day(moment().now))
+            else {
                 break;
             };
-            let open_manifest = others.remove(index);
-            let mut candidates = self.live_files(&open_manifest, &others).await?;
+            let open_manifest = other_manifests.remove(index);
+            let mut candidates = self.live_files(&open_manifest, &other_manifests).await?;
             // Forget the damaged files that have left the manifest, and skip the others.
             damaged.retain(|url| candidates.iter().any(|live| live.file.file_path == *url));
             candidates.retain(|live| !damaged.contains(&live.file.file_path));
-            let files = choose_files(candidates, &others);
+            let files_to_merge = choose_files(candidates, &other_manifests);
 
             // Of the other manifests, the writer's own with data may be merged, the oldest first.
             // That is due when eight of them have about the same number of live files.
-            others.retain(|manifest| is_own(manifest) && manifest.content == DATA);
-            others.reverse();
-            let manifests = full_class(others, |manifest| {
-                CLASS_FILES.iter().find(|end| manifest.living() <= **end)
+            other_manifests.retain(|manifest| is_own(manifest) && manifest.content == DATA);
+            other_manifests.reverse();
+            let manifests = find_full_class(other_manifests, |manifest| {
+                CLASS_FILES.iter().find(|end| manifest.live_file_count() <= **end)
             });
-            if files.is_none() && manifests.is_none() {
+            if files_to_merge.is_none() && manifests.is_none() {
                 break;
             }
 
             let _buffer = buffers.acquire().await?;
             // Data files go first. Manifests are merged only when no files are due.
-            let change = match files {
-                Some(files) => self.rewrite(files, &[]).await.inspect_err(|failure| {
-                    if let Some(file) = failure.downcast_ref::<Damaged>() {
-                        damaged.insert(file.url.clone());
-                    }
-                })?,
+            let change = match files_to_merge {
+                Some(files_to_merge) => {
+                    self.rewrite(files_to_merge, &[]).await.inspect_err(|failure| {
+                        if let Some(file) = failure.downcast_ref::<Damaged>() {
+                            damaged.insert(file.url.clone());
+                        }
+                    })?
+                }
                 None => {
                     let manifests = manifests
                         .into_iter()

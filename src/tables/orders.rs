@@ -10,12 +10,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::Result;
 use crate::actor::Shared;
 use crate::catalog::Entries;
-use crate::catalog::remote::TIDY;
+use crate::catalog::remote::METADATA_CLEANUP;
 use crate::commit::Change;
 use crate::erasure::Erasure;
 use crate::iceberg::metadata::Properties;
-use crate::retention::{self, COLLECTS, DAYS};
-use crate::table::{ENCRYPTION, MERGES, Table};
+use crate::retention::{self, DAYS, GC_ENABLED};
+use crate::table::{ENCRYPTION, MERGE_ENABLED, Table};
 use crate::writer::moment;
 use vltava_protocol::tables::{Entry, Order, Task};
 use vltava_requests::api::context::Context;
@@ -37,7 +37,9 @@ pub(crate) async fn pause(context: &Context, deadline: Instant, wanted: impl Fn(
 
 /// The erasure that is under way, with the id of its order and the folder of its table.
 #[derive(Default)]
-pub(crate) struct Job(Option<([String; 2], Erasure)>);
+pub(crate) struct Job {
+    unfinished_erasure: Option<([String; 2], Erasure)>,
+}
 
 impl Job {
     /// Takes the next step of an order, and reports its outcome after the last one.
@@ -50,9 +52,8 @@ impl Job {
     /// Takes one step of an order. Returns the report for the operator, or `None` if more steps are
     /// needed.
     async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
-        // The erasure that the last step has left unfinished. Any other order, or an error, drops
-        // it.
-        let unfinished = self.0.take();
+        // Take the last step's erasure out, so that any other order, or an error, drops it.
+        let unfinished = self.unfinished_erasure.take();
         let mut table = Table::open(&shared.catalog, name).await?;
         let (columns, values, containing) = match &order.task {
             Task::Set(properties) => {
@@ -73,7 +74,7 @@ impl Job {
         let report =
             erasure.advance(&mut table, Instant::now() + STEP, || moment(shared.context())).await?;
         if report.is_none() {
-            self.0 = Some((id, erasure));
+            self.unfinished_erasure = Some((id, erasure));
         }
         Ok(report)
     }
@@ -81,7 +82,7 @@ impl Job {
 
 /// Whether an operator is not allowed to set the property `name`.
 fn is_fixed(name: &str) -> bool {
-    (name.starts_with("vltava.") && ![DAYS, MERGES].contains(&name))
+    (name.starts_with("vltava.") && ![DAYS, MERGE_ENABLED].contains(&name))
         || ["", "format-version", ENCRYPTION].contains(&name)
 }
 
@@ -97,7 +98,8 @@ async fn set_properties(
         if is_fixed(name) {
             return Err(format!("there is no property {name} that an operator may set").into());
         }
-        if [MERGES, COLLECTS].contains(&&**name) && !["true", "false", ""].contains(&&**value) {
+        let is_flag = [MERGE_ENABLED, GC_ENABLED].contains(&name.as_str());
+        if is_flag && !["true", "false", ""].contains(&value.as_str()) {
             return Err(format!("{name} must be true or false").into());
         }
     }
@@ -154,10 +156,11 @@ async fn move_to_remote(table: &mut Open<'_>, executes: bool) -> Result<String> 
         }
 
         // Have the other catalog delete its old metadata files, unless the table says otherwise.
-        let unset = TIDY.iter().filter(|(name, _)| !table.metadata.properties.contains_key(*name));
+        let unset = METADATA_CLEANUP
+            .iter()
+            .filter(|(name, _)| !table.metadata.properties.contains_key(*name));
         let properties = unset.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        // `true` commits them: a dry run has returned above.
-        set_properties(table, &properties, true).await?;
+        set_properties(table, &properties, executes).await?;
 
         // The changed entry begins the move, and opening the table finishes it or takes it back.
         let moving =

@@ -232,10 +232,11 @@ impl<'a> Reader<'a> {
         let position =
             |led: &LedPartition| mark.positions.get(&led.number).copied().unwrap_or_default();
         let wanted = asked.iter().map(|led| {
-            let (target, wanted) = self.target(*led).read_from(position(led).offset, FETCH_BYTES);
+            let (target, partition) =
+                self.target(*led).read_from(position(led).offset, FETCH_BYTES);
             // With the epoch of the last record, the leader reports if its log has diverged.
             let last_fetched_epoch = position(led).epoch.map_or(NONE, |(epoch, _)| epoch);
-            (target, FetchPartition { last_fetched_epoch, ..wanted })
+            (target, FetchPartition { last_fetched_epoch, ..partition })
         });
         let mut request = FetchRequest {
             isolation_level: READ_COMMITTED,
@@ -247,7 +248,8 @@ impl<'a> Reader<'a> {
             ..fetch::request(wanted)
         };
         // Ask the leader to say where offsets without records end, as after compaction.
-        gap::ask(&mut request, i16::MAX);
+        let version = i16::MAX;
+        gap::ask(&mut request, version);
         let answer = fetch::send(&leader, &request).await;
 
         let mut chunks = Vec::new();
@@ -266,20 +268,21 @@ impl<'a> Reader<'a> {
                 Err(error) => Err(error.clone()),
             };
             match taken {
-                // A partition with records goes to the back of the queue. One without is done if it
-                // is read to its end, and is otherwise asked again first, a limited number of
-                // times.
+                // A partition with records goes to the back of the queue.
                 Ok(Some(chunk)) => {
                     self.queue.push_back(led);
                     chunks.push(chunk);
                 }
+                // A partition that is read to its end leaves the queue, which is progress too.
                 Ok(None) if self.is_read(&led, mark) => self.empty_fetches = 0,
+                // Any other is asked again first, a limited number of times.
                 Ok(None) if self.empty_fetches < EMPTY_FETCHES_MAX => self.queue.push_front(led),
                 Ok(None) => self.fail(led, "its leader sends no records"),
                 Err(error) => self.fail(led, error),
             }
         }
 
+        // Count anew after progress, and also after giving up, for the next partitions.
         if !chunks.is_empty() || self.empty_fetches == EMPTY_FETCHES_MAX {
             self.empty_fetches = 0;
         }
@@ -327,7 +330,7 @@ impl<'a> Reader<'a> {
         {
             // What was deleted before the table began does not count as missed. A partition that
             // was added to the topic later has missed all its deleted records.
-            let is_added = mark.partitions.is_some_and(|count| led.number >= count);
+            let is_added = mark.partitions.is_some_and(|initial_count| led.number >= initial_count);
             let missed = match next_offset {
                 Some(offset) => start - offset,
                 None if is_added => start,
@@ -370,15 +373,17 @@ impl<'a> Reader<'a> {
         let mut next = position.offset;
         for batch in split(data.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             let header = batch.header();
-            self.has_gaps |=
-                header.base_offset > next || header.records_count <= header.last_offset_delta;
+            let has_gap_before = header.base_offset > next;
+            let has_gap_within = header.records_count <= header.last_offset_delta;
+            self.has_gaps |= has_gap_before || has_gap_within;
             next = header.last_offset() + 1;
         }
 
         let chunk = self.chunk(led, position.offset, data);
         // The chunk counts only if it reaches beyond the position, and that is before the turn's
         // end.
-        Ok((position.offset < chunk.end()?.min(end)).then_some(chunk))
+        let has_new_records = position.offset < chunk.end()?.min(end);
+        Ok(has_new_records.then_some(chunk))
     }
 
     /// Asks the leader for the log start offset. `None` if that fails, or if the log starts at 0.

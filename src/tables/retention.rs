@@ -15,7 +15,7 @@ use vltava_protocol::types::Millis;
 /// The property with the number of whole days for which rows stay.
 pub(crate) const DAYS: &str = "vltava.retention.days";
 /// The property that forbids deleting files if it is `false`.
-pub(crate) const COLLECTS: &str = "gc.enabled";
+pub(crate) const GC_ENABLED: &str = "gc.enabled";
 
 /// The times at which the snapshots, branches and tags of a table expire.
 #[derive(Default)]
@@ -47,12 +47,12 @@ pub(crate) fn expiry_times(
     // For each snapshot, the latest time until which any branch or tag holds it.
     let mut held_until = BTreeMap::new();
     for (name, reference) in refs {
-        // Each limit comes from the reference, or else from the table, or is the last argument.
+        // Each limit comes from the branch or tag, or else from the table, or else is the default.
         let min_kept = limit(metadata, &reference, "min-snapshots-to-keep", 1)?;
         let max_age = limit(metadata, &reference, "max-snapshot-age-ms", retention_ms)?;
         let max_ref_age = limit(metadata, &reference, "max-ref-age-ms", Millis::MAX)?;
         let Some(&head) = by_id.get(&reference.snapshot_id) else { continue };
-        let ref_end =
+        let ref_expires_at =
             if name == MAIN { Millis::MAX } else { head.timestamp_ms.saturating_add(max_ref_age) };
 
         // A tag holds only its own snapshot, and a branch holds the ancestors too.
@@ -63,7 +63,7 @@ pub(crate) fn expiry_times(
         // Walk back from the head. The newest `min_kept` snapshots stay as long as the branch does.
         // Each older one stays until its successor, the previous one in this walk, is `max_age`
         // old.
-        let mut end = ref_end;
+        let mut end = ref_expires_at;
         let depth_max = if is_tag { 1 } else { by_id.len() };
         for (count, snapshot) in (1..).zip(ancestry).take(depth_max) {
             let until = held_until.entry(snapshot.snapshot_id).or_insert(end);
@@ -72,12 +72,12 @@ pub(crate) fn expiry_times(
                 end = end.min(snapshot.timestamp_ms.saturating_add(max_age));
             }
         }
-        times.refs.push((name, ref_end));
+        times.refs.push((name, ref_expires_at));
     }
 
     let max_age = limit(metadata, &Reference::default(), "max-snapshot-age-ms", retention_ms)?;
     // With `gc.enabled=false` no snapshot expires.
-    if metadata.is_off(COLLECTS) {
+    if metadata.is_off(GC_ENABLED) {
         return Ok(times);
     }
     for (id, snapshot) in by_id {
@@ -133,9 +133,9 @@ impl<E: Entries> Table<'_, E> {
             // does not tell its days, so it may be old too.
             let mut due = self.manifests().await?;
             due.retain(|manifest| {
-                manifest.content == DATA
-                    && (manifest.partition_spec_id != self.spec.spec_id
-                        || is_old(manifest.days()[0]))
+                let has_other_spec = manifest.partition_spec_id != self.spec.spec_id;
+                let [first_day, _] = manifest.days();
+                manifest.content == DATA && (has_other_spec || is_old(first_day))
             });
             if due.is_empty() {
                 return Ok(());

@@ -228,7 +228,7 @@ pub(crate) struct Rows {
     /// The time in the column [`WRITTEN`] of all rows.
     pub(crate) written: Millis,
     /// The offsets below which records have waited long enough for their schemas.
-    pub(crate) waited_below: BTreeMap<PartitionId, Offset>,
+    pub(crate) wait_over_below: BTreeMap<PartitionId, Offset>,
     kind: Kind,
     /// `None` if the values stay bytes.
     schemas: Option<Schemas>,
@@ -320,7 +320,10 @@ impl Rows {
         match typed {
             // A record waits for a schema that may still arrive, unless it has waited long enough.
             Err(Unusable::NotYet(why))
-                if self.waited_below.get(&partition.partition).is_none_or(|end| offset >= *end) =>
+                if self
+                    .wait_over_below
+                    .get(&partition.partition)
+                    .is_none_or(|end| offset >= *end) =>
             {
                 let why = format!(
                     "{partition} waits at offset {offset} for a schema, up to five minutes: {why}"
@@ -355,8 +358,8 @@ impl Rows {
         let key = self.find_type(topic_partition, record, is_key)?;
         let is_key = false;
         let value = self.find_type(topic_partition, record, is_key)?;
-        // The value goes into its column undecoded if the table uses no schemas, or if no type was
-        // looked for.
+        // The value goes into its column undecoded if the table uses no schemas, or if `find_type`
+        // has found that this value is meant to be bytes.
         let is_bytes =
             self.schemas.is_none() || (record.value.is_some() && matches!(value, Ok(None)));
         // Decode before columns are planned, so that bytes which only look like a schema id add no
@@ -366,7 +369,11 @@ impl Rows {
         let partition = topic_partition.partition;
         let mut draft = Draft { partition, record, identity: None, key, value, is_bytes, error };
 
-        let has_row = self.kind != Kind::Last || self.prepare_last_value(&mut draft, key_error)?;
+        let has_row = if self.kind == Kind::Last {
+            self.prepare_last_value(&mut draft, key_error)?
+        } else {
+            true
+        };
         if has_row {
             match self.push(&mut draft) {
                 // Try again without typed columns, so that the row has only the raw value and the
@@ -397,8 +404,8 @@ impl Rows {
         draft: &mut Draft<'_>,
         key_error: Option<String>,
     ) -> Result<bool, Obstacle> {
-        // A key that has lost a part in its columns must not stand for other keys, so its bytes
-        // are hashed instead.
+        // Hash the decoded key. If it was decoded only in part, different keys could get the same
+        // hash, so hash its raw bytes instead.
         draft.identity = match &draft.key {
             Some((key_type, cell)) if key_error.is_none() => Some(identity(key_type.shape(), cell)),
             _ => draft.record.key.map(|key| identity(BYTES, &bytes(Some(key)))),
@@ -408,15 +415,15 @@ impl Rows {
         if draft.identity.is_some_and(|identity| !self.keys.has_room(identity)) {
             return Err(Obstacle::Stop(Stop::Full));
         }
-        // The key's earlier row may have the hash of its decoded form, and then stays. So note that
-        // the table may have stale rows.
+        // If the key could be decoded for an earlier row, that row has another hash, and is not
+        // replaced. So note that the table may have stale rows.
         if key_error.is_some() && draft.key.is_none() {
             self.keys.stale =
                 Some("a key could not be decoded, and has replaced no row with a decoded key");
         }
 
         // A tombstone deletes its key, and so does a Debezium event for a deleted database row.
-        let mut deletes = draft.record.value.is_none();
+        let mut is_deletion = draft.record.value.is_none();
         let mut flaw = None;
         if let Some((value_type @ RecordType { envelope: Some(envelope), .. }, event)) =
             draft.value.take_if(|(value_type, _)| value_type.envelope.is_some())
@@ -428,7 +435,7 @@ impl Rows {
                     }
                     draft.value = Some((value_type, row));
                 }
-                Event::Deletion => deletes = true,
+                Event::Deletion => is_deletion = true,
                 Event::Truncation => self.keys.stale = Some("the database's table was truncated"),
                 Event::Other => flaw = Some("it is no event that changes a row"),
             }
@@ -436,11 +443,11 @@ impl Rows {
 
         // A record without a key can delete nothing, and becomes a row with an error.
         if draft.identity.is_none() {
-            deletes = false;
+            is_deletion = false;
             flaw = Some("it has no key");
         }
         draft.error = draft.error.take().or(flaw.map(str::to_owned));
-        Ok(!deletes)
+        Ok(!is_deletion)
     }
 
     /// Appends the row of `draft` to the file.
@@ -461,16 +468,16 @@ impl Rows {
     fn plan(&mut self, draft: &Draft<'_>) -> Result<Arc<Plan>, Obstacle> {
         let type_numbers = [&draft.key, &draft.value]
             .map(|decoded| decoded.as_ref().map(|(record_type, _)| record_type.number));
-        let key = (type_numbers, draft.is_bytes);
-        if let Some(plan) = self.plans.get(&key) {
+        let cache_key = (type_numbers, draft.is_bytes);
+        if let Some(plan) = self.plans.get(&cache_key) {
             return plan.clone().map_err(unfit);
         }
 
-        // The table's columns with those that these types need. A failure is remembered too.
+        // Add the columns that these types need to the table's. A failure is remembered too.
         let (layout, sources) = match self.layout.with(&draft.members(self.kind)) {
             Ok(grown) => grown,
             Err(why) => {
-                self.plans.insert(key, Err(why.clone()));
+                self.plans.insert(cache_key, Err(why.clone()));
                 return Err(unfit(why));
             }
         };
@@ -487,7 +494,7 @@ impl Rows {
 
         let plan = Arc::new(Plan::new(&file.schema(), &sources));
         self.layout = layout;
-        self.plans.insert(key, Ok(plan.clone()));
+        self.plans.insert(cache_key, Ok(plan.clone()));
         Ok(plan)
     }
 }

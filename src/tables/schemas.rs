@@ -117,12 +117,12 @@ impl Schemas {
         record: &Record<'a>,
         is_key: bool,
     ) -> Result<Option<Typed<'a>>, Unusable> {
-        let (data, header) =
+        let (data, header_key) =
             if is_key { (record.key, KEY_HEADER) } else { (record.value, VALUE_HEADER) };
         let Some(data) = data else { return Ok(None) };
         let header = record
             .headers
-            .filter(|other| other.key == header.as_bytes())
+            .filter(|other| other.key == header_key.as_bytes())
             .last()
             .and_then(|header| header.value);
 
@@ -143,31 +143,33 @@ impl Schemas {
         };
         // There are four caches: for keys and for values, each for own and for mirrored records.
         let origin_index = if origin.is_some() { 1 } else { 0 };
-        let side = &mut self.sides[side_index][origin_index];
+        let cache = &mut self.sides[side_index][origin_index];
 
-        // Find `name`, the bytes that name the schema: Connect's embedded schema, or a frame's id.
-        // They are empty for bare JSON. A plain table, the kind that release 0.3.0 has made, does
-        // not recognize JSON without a frame.
-        let is_expected =
-            header.is_some() || *side.are_expected.get_or_insert_with(|| subjects.are_expected());
+        // Find `schema_key`, the bytes that name the schema: Connect's embedded schema, or a
+        // frame's id. They are empty for bare JSON. A plain table, the kind that release 0.3.0 has
+        // made, does not recognize JSON without a frame.
+        let expects_frame =
+            header.is_some() || *cache.are_expected.get_or_insert_with(|| subjects.are_expected());
         let is_last_value = self.kind == Kind::Last && !is_key;
         let is_json = header.is_none()
             && self.kind != Kind::Plain
             && matches!(data.trim_ascii_start(), [b'{' | b'[', ..]);
-        let embedded = if is_json { Some(connect::split(data)) } else { None };
-        let (name, frame, payload) = match embedded {
+        let begins_like_frame = matches!(data, [0 | 1, ..]);
+        let embedded = if is_json { connect::split(data) } else { None };
+        let (schema_key, frame, payload) = match embedded {
             // JSON with Connect's schema.
-            Some(Some([schema, payload])) => (schema, None, payload),
+            Some([schema, payload]) => (schema, None, payload),
             // JSON without a schema: a Debezium event, any other value, or a key, which stays
             // bytes.
-            Some(None) if is_last_value && data.starts_with(BARE_EVENT) => (BARE_EVENT, None, data),
-            Some(None) if !is_key => (&[][..], None, data),
-            Some(None) => return Ok(None),
+            None if is_json && is_last_value && data.starts_with(BARE_EVENT) => {
+                (BARE_EVENT, None, data)
+            }
+            None if is_json && !is_key => (&[][..], None, data),
+            None if is_json => return Ok(None),
             // If the registry expects no schema, a key stays bytes. So does a last value, unless it
             // begins like a frame, with the byte 0 or 1.
-            None if !is_expected && (is_key || (is_last_value && !matches!(data, [0 | 1, ..]))) => {
-                return Ok(None);
-            }
+            None if !expects_frame && is_key => return Ok(None),
+            None if !expects_frame && is_last_value && !begins_like_frame => return Ok(None),
             None => {
                 let frame = Frame::read(header, data).map_err(never)?;
                 // The first byte, and an id of 4 bytes or a GUID of 16.
@@ -177,15 +179,17 @@ impl Schemas {
         };
 
         // Parse each schema only once, and remember a failure too.
-        if !side.by_name.contains_key(name) {
-            let parsed = parse(&subjects, name, frame.as_ref())?.map(Arc::new);
+        if !cache.by_name.contains_key(schema_key) {
+            let parsed = parse(&subjects, schema_key, frame.as_ref())?.map(Arc::new);
             // `self.bytes` estimates the memory of all that is remembered.
-            self.bytes += name.len()
+            self.bytes += schema_key.len()
                 + parsed.as_ref().map_or(SHAPE_BYTES, |parsed| parsed.schema.parsed_bytes());
-            side.by_name.insert(name.to_vec(), Remembered { parsed, types: BTreeMap::new() });
+            cache
+                .by_name
+                .insert(schema_key.to_vec(), Remembered { parsed, types: BTreeMap::new() });
         }
         let Remembered { parsed, types } =
-            side.by_name.get_mut(name).expect("it was inserted above");
+            cache.by_name.get_mut(schema_key).expect("it was inserted above");
         let parsed = parsed.as_ref().map_err(never)?;
 
         // A Protobuf schema has several messages, and the frame's indexes choose one.

@@ -14,7 +14,7 @@ use parquet::file::reader::{ChunkReader, Length, SerializedPageReader};
 use parquet::schema::types::SchemaDescriptor;
 
 use crate::actor::compute;
-use crate::columns::file::{CHECKSUM, CRC, sum_note};
+use crate::columns::file::{CHECKSUM, CRC, checksum_key};
 use crate::columns::leaf::Leaf;
 use crate::folder::Folder;
 use crate::iceberg::manifest::DataFile;
@@ -217,7 +217,7 @@ impl<'a> Stored<'a> {
         let leaf = compute(move || group.column(column)).await??;
 
         let is_intact = leaf.numbers.len() == rows
-            && self.note(&sum_note(number, column)).is_none_or(|sum| sum == leaf.sum());
+            && self.note(&checksum_key(number, column)).is_none_or(|sum| sum == leaf.sum());
         if !is_intact {
             return Err(damaged(self.url, format!("the checksum of {path} is wrong")));
         }

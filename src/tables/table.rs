@@ -30,7 +30,7 @@ const PLAIN_MARK: &str = "vltava.progress";
 /// The property with the keys of the [`Layout`].
 const KEYS: &str = "vltava.columns";
 /// The property that leaves all rewriting to another engine, whose commits would fail beside ours.
-pub(crate) const MERGES: &str = "vltava.merge.enabled";
+pub(crate) const MERGE_ENABLED: &str = "vltava.merge.enabled";
 /// Iceberg's property for encrypted tables.
 pub(crate) const ENCRYPTION: &str = "encryption.key-id";
 pub(crate) const DAY_MS: Millis = 86_400_000;
@@ -129,7 +129,7 @@ impl<'a, E: Entries> Table<'a, E> {
     pub(crate) async fn manifests(&self) -> Result<Vec<Manifest>> {
         let Some(current) = self.metadata.current() else { return Ok(Vec::new()) };
         let mut manifests = self.folder.manifests(current).await?;
-        manifests.retain(|manifest| manifest.living() > 0);
+        manifests.retain(|manifest| manifest.live_file_count() > 0);
         if self.mark.kind == Kind::Last && !manifests.iter().all(is_own) {
             let why = "another engine has changed the files of this table of last values";
             return Err(format!(
@@ -155,7 +155,8 @@ impl<'a, E: Entries> Table<'a, E> {
         day: Option<i32>,
     ) -> Option<usize> {
         manifests.iter().position(|manifest| {
-            let has_room = manifest.living() < MANIFEST_FILES_MAX && !self.metadata.is_off(MERGES);
+            let has_room = manifest.live_file_count() < MANIFEST_FILES_MAX
+                && !self.metadata.is_off(MERGE_ENABLED);
             is_own(manifest)
                 && manifest.content == content
                 && manifest.days() == [day; 2]

@@ -263,7 +263,7 @@ async fn a_full_manifest_stays_and_a_new_one_begins() {
     }
     site.turns(&mut table, 9, MINUTE).await;
     let manifests = table.manifests().await.unwrap();
-    assert_eq!(Vec::from_iter(manifests.iter().map(|it| it.living())), [2, 128]);
+    assert_eq!(Vec::from_iter(manifests.iter().map(|it| it.live_file_count())), [2, 128]);
     site.assert_has(137).await;
 }
 

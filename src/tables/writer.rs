@@ -22,7 +22,7 @@ use crate::commit::{Change, Moment};
 use crate::mark::{Kind, Mark};
 use crate::orders::{Job, pause};
 use crate::reader::Reader;
-use crate::retention::{COLLECTS, DAYS};
+use crate::retention::{DAYS, GC_ENABLED};
 use crate::rows::{Rows, Stop};
 use crate::schemas::Registry;
 use crate::table::{DAY_MS, Table};
@@ -65,12 +65,12 @@ struct Writer {
     /// Whether merging and expiry have not run yet, or did not run to their end the last time.
     is_upkeep_due: bool,
     /// Whether the last turn has left records that could have been read.
-    has_more: bool,
+    has_unread_records: bool,
     /// The time at which a record began to wait for its schema, and the ends of the partitions
     /// then.
-    waiting: Option<(Instant, Ends)>,
+    schema_wait: Option<(Instant, Ends)>,
     /// The offsets below which records have waited long enough for their schemas.
-    waited_below: Ends,
+    wait_over_below: Ends,
     /// The partitions whose logs were found to have the history that the table has.
     verified: BTreeSet<PartitionId>,
     /// The start of the last turn that has read all records.
@@ -111,9 +111,8 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         writer.report.failure = lasting_failure;
         writer.publish(context);
 
-        // An erasure waits until the table has caught up, so that it finds all rows. `has_more`
-        // says that the turn has left records unread.
-        let has_caught_up = failing_since.is_none() && !writer.has_more;
+        // An erasure waits until the table has caught up, so that it finds all rows.
+        let has_caught_up = failing_since.is_none() && !writer.has_unread_records;
         match (order, &writer.report.failure) {
             (Some(order), _) if !matches!(order.task, Task::Erase { .. }) || has_caught_up => {
                 writer.job.advance(&shared, &writer.name, &order).await;
@@ -137,7 +136,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
         );
         // The next turn begins at once if records are left, and after a backoff if this one has
         // failed. Otherwise it begins after the commit interval, or as soon as there is an order.
-        if writer.has_more {
+        if writer.has_unread_records {
             continue;
         }
         if failing_since.is_some() {
@@ -175,7 +174,7 @@ impl Writer {
     ///
     /// If some partitions cannot be read, the others are written before the turn fails.
     async fn turn(&mut self, shared: &Shared) -> Result<()> {
-        self.has_more = false;
+        self.has_unread_records = false;
         // Only a limited number of writers may be in their turns at a time.
         let _turn = shared.turns.acquire().await?;
         let context = shared.context();
@@ -227,14 +226,14 @@ impl Writer {
                 let _ = table.expire(retention_ms(context), moment(context)).await;
                 return Err(failure);
             }
-            self.has_more = !reader.is_done(&table.mark);
+            self.has_unread_records = !reader.is_done(&table.mark);
             self.update_report(context, &table, &reader);
 
             upkeep_outcome = self.run_upkeep(shared, &mut table).await;
             self.update_report(context, &table, &reader);
         }
 
-        if !self.has_more && reader.failure.is_none() {
+        if !self.has_unread_records && reader.failure.is_none() {
             // The table has all records that the topic had when the turn began.
             self.report.current_at = began;
             self.current_at = Some(began);
@@ -290,8 +289,9 @@ impl Writer {
         image: &Image,
         topic: &TopicImage,
     ) -> Result<()> {
-        // If any writer has committed since, the table has these records, or the file may be
-        // deleted. A deliberate bug, which the simulator must find, commits the file all the same.
+        // A pending file is useless once any writer has committed: the table then has its records,
+        // or the file may have been deleted. `is_planted` switches on a deliberate bug, which the
+        // simulator must find.
         let still_fits = |(change, layout): &(Change, Layout)| {
             (change.mark.sequence == table.mark.sequence || is_planted("table-committed-twice"))
                 && change.mark.folder == table.mark.folder
@@ -303,9 +303,9 @@ impl Writer {
             None => self.write_file(shared, table, reader, image, topic).await?,
         };
 
-        // The change stays pending if the commit fails. A change without news, such as one that
-        // only has new leaders, is not worth a commit.
+        // A change without news, such as one that only has new leaders, is not worth a commit.
         if change.mark.has_news(&table.mark) {
+            // If the commit fails, the change stays pending for the next turn.
             self.pending = Some((change.clone(), table.layout.clone()));
             table.commit(&change, moment(shared.context())).await?;
             self.pending = None;
@@ -341,11 +341,13 @@ impl Writer {
         mark.partitions
             .get_or_insert(partitions_in_table.unwrap_or(topic.partitions.len() as PartitionId));
         // Records that have waited long enough for their schemas get rows without typed columns.
-        if let Some((_, ends)) = self.waiting.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT) {
-            self.waited_below = ends;
+        if let Some((_, ends)) =
+            self.schema_wait.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT)
+        {
+            self.wait_over_below = ends;
         }
         let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
-        rows.waited_below = self.waited_below.clone();
+        rows.wait_over_below = self.wait_over_below.clone();
         // Check once that the leaders' logs still have the history that the table has.
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
 
@@ -370,7 +372,8 @@ impl Writer {
                 match stop? {
                     Some(Stop::Full) => break 'file,
                     Some(Stop::Waits(why)) => {
-                        self.waiting.get_or_insert_with(|| (Instant::now(), reader.ends.clone()));
+                        self.schema_wait
+                            .get_or_insert_with(|| (Instant::now(), reader.ends.clone()));
                         reader.leave_out(partition, why);
                     }
                     None => {}
@@ -386,7 +389,8 @@ impl Writer {
             // only if it was masked before and after the reading, and in all earlier files.
             let masked =
                 &masked_tags(image, &topic.name) & &masked_tags(&context.image(), &topic.name);
-            mark.masked = Some(mark.masked.as_ref().unwrap_or(&masked) & &masked);
+            let masked_earlier = mark.masked.as_ref().unwrap_or(&masked);
+            mark.masked = Some(masked_earlier & &masked);
         }
 
         let mut change =
@@ -415,20 +419,21 @@ impl Writer {
             LogConfig::lenient(&context.config.load(), &settings).delete_retention_ms;
         // The last time at which the table is known to have had all records.
         let current_at = mark.current_at.max(self.current_at).unwrap_or(began);
+        // `mark.stale` keeps the first reason why the table may have stale rows.
         if mark.missed.total > 0 || mark.diverged.total > 0 {
             mark.stale.get_or_insert_with(|| {
                 "it has missed records, or the topic has lost some".to_owned()
             });
-        // Compaction has removed records that were not read. Tombstones may have been among them,
-        // if the table has been behind for longer than tombstones are kept.
         } else if reader.has_gaps && context.clock.now() - current_at > tombstone_retention_ms {
+            // Compaction has removed records that were not read. Tombstones may have been among
+            // them, since the table has been behind for longer than tombstones are kept.
             mark.stale.get_or_insert_with(|| {
                 "it was behind for longer than delete.retention.ms".to_owned()
             });
         }
 
-        mark.current_at =
-            Some(if reader.is_done(mark) && reader.failure.is_none() { began } else { current_at });
+        let has_read_all = reader.is_done(mark) && reader.failure.is_none();
+        mark.current_at = Some(if has_read_all { began } else { current_at });
     }
 
     /// Drops old days, merges files, and expires snapshots. Snapshots expire even if one of the
@@ -445,7 +450,7 @@ impl Writer {
             );
         }
 
-        if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off(COLLECTS) {
+        if is_unswept && moment(context).expiry.is_some() && !table.metadata.is_off(GC_ENABLED) {
             table.sweep().await?;
         }
         merged.and(table.expire(retention_ms(context), moment(context)).await)?;

@@ -72,10 +72,12 @@ impl<E: Entries> Catalog<E> {
     pub(crate) async fn settled_entry(&self, name: &str) -> Result<Entry> {
         let entry = self.entries.get(name).ok_or("it was dropped")?;
         // An external table has a metadata file in its entry only while it is moving.
-        let file = entry.metadata.as_ref().filter(|file| !file.is_empty());
-        let Some((remote, file)) = self.remote_of(&entry)?.zip(file) else { return Ok(entry) };
+        let Some(remote) = self.remote_of(&entry)? else { return Ok(entry) };
+        let Some(file) = entry.metadata.as_ref().filter(|file| !file.is_empty()) else {
+            return Ok(entry);
+        };
 
-        // The registration may have worked although it has failed here, or in an earlier attempt.
+        // The registration may have worked although it returns an error, or in an earlier attempt.
         // So ask the catalog: the table has arrived if it is in our folder, and is not older than
         // the sequence number that this cluster has claimed.
         let registered = remote.register(name, file).await;
@@ -86,9 +88,9 @@ impl<E: Entries> Catalog<E> {
         if !has_arrived {
             // Take the move back: the entry is the own catalog's again, and the hint file in the
             // table's folder names the current metadata file.
-            let back = Entry { is_external: false, claimed: None, ..entry.clone() };
-            self.entries.swap(name, Some(&entry), &back).await?;
-            own::announce(&self.folder(&entry), file).await?;
+            let restored = Entry { is_external: false, claimed: None, ..entry.clone() };
+            self.entries.swap(name, Some(&entry), &restored).await?;
+            own::write_hint(&self.folder(&entry), file).await?;
             return Err(registered.err().unwrap_or_else(|| {
                 "the catalog of iceberg.catalog.uri has not registered the table".into()
             }));
@@ -96,7 +98,7 @@ impl<E: Entries> Catalog<E> {
 
         // Finish the move: the hint file says that the table has moved, and the entry has an empty
         // name instead of a metadata file.
-        own::announce(&self.folder(&entry), own::MOVED).await?;
+        own::write_hint(&self.folder(&entry), own::MOVED).await?;
         let moved = Entry { metadata: Some(String::new()), ..entry.clone() };
         self.entries.swap(name, Some(&entry), &moved).await.map(|()| moved)
     }
@@ -147,6 +149,6 @@ impl<E: Entries> Catalog<E> {
         let file = own::write(&folder, &next).await?;
         let after = Entry { metadata: Some(file.clone()), ..entry.clone() };
         self.entries.swap(name, Some(entry), &after).await?;
-        own::announce(&folder, &file).await
+        own::write_hint(&folder, &file).await
     }
 }

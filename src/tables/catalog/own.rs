@@ -31,7 +31,7 @@ pub(super) async fn write(folder: &Folder, metadata: &Metadata) -> Result<String
 }
 
 /// Writes the hint, which names the metadata file at `url` as the current one.
-pub(super) async fn announce(folder: &Folder, url: &str) -> Result<()> {
+pub(super) async fn write_hint(folder: &Folder, url: &str) -> Result<()> {
     folder.put(&hint_url(folder), file_name(url).replace(METADATA_ENDING, "")).await
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
 
     // The hint is a file's name without its ending. Make the file's URL of it, with at most 100
     // characters of the hint, which may appear in an error below.
-    let hint =
+    let hinted_file =
         format!("{}{:.100}{METADATA_ENDING}", folder.metadata(), String::from_utf8_lossy(&hint));
     let earlier = loaded
         .iter()
@@ -59,17 +59,21 @@ pub(super) async fn load(folder: &Folder, entry: &Entry) -> Result<Metadata> {
     let known_files = Vec::from_iter(earlier.chain([current]));
     // The hint is from this cluster if it names the current file, one of the earlier files that the
     // current one lists, or a file that is older than all of them.
-    let is_ours = known_files.contains(&&hint) || version_in(&hint) < version_in(known_files[0]);
+    let oldest_known = known_files[0];
+    let is_ours =
+        known_files.contains(&&hinted_file) || version_in(&hinted_file) < version_in(oldest_known);
     if !is_ours {
-        return Err(
-            format!("the store {UNKNOWN_COMMIT}. The newest metadata file is {hint}").into()
-        );
+        return Err(format!(
+            "the store {UNKNOWN_COMMIT}. The newest metadata file is {hinted_file}"
+        )
+        .into());
     }
 
     // The hint is outdated if its last writes have failed, or if a slow write has arrived late.
     // Write it again, provided that the table has a snapshot.
-    if hint != *current && loaded.as_ref().is_ok_and(|metadata| metadata.current().is_some()) {
-        announce(folder, current).await?;
+    if hinted_file != *current && loaded.as_ref().is_ok_and(|metadata| metadata.current().is_some())
+    {
+        write_hint(folder, current).await?;
     }
     loaded
 }

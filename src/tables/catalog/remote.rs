@@ -24,7 +24,7 @@ const TIMES: [Duration; 2] = [TIMEOUT, Duration::from_secs(30)];
 const TOKEN_SECONDS_MAX: u64 = 3_600;
 
 /// The properties by which a catalog deletes its old metadata files, of which it writes one for each commit.
-pub(crate) const TIDY: [(&str, &str); 2] = [
+pub(crate) const METADATA_CLEANUP: [(&str, &str); 2] = [
     ("write.metadata.delete-after-commit.enabled", "true"),
     ("write.metadata.previous-versions-max", "10"),
 ];
@@ -74,29 +74,29 @@ impl Remote {
         };
         let catalog = endpoint("iceberg.catalog.uri", uri)?;
 
-        // A token, an OAuth2 credential and signing for AWS exclude each other. An empty setting is
-        // one that is not set, and none of the three need be set.
-        let given = [config.iceberg_catalog_token(), config.iceberg_catalog_credential()];
+        // At most one of these three may be set. An empty setting is one that is not set.
+        let token = config.iceberg_catalog_token().unwrap_or_default();
+        let credential = config.iceberg_catalog_credential().unwrap_or_default();
         let aws_service =
             Some(config.iceberg_catalog_signing_name()).filter(|name| !name.is_empty());
-        let (secret, issuer) = match given.map(Option::unwrap_or_default) {
-            [token, ""] if token.is_empty() || aws_service.is_none() => {
-                (Secret::new("iceberg.catalog.token", token.to_owned()), None)
-            }
-            // A credential is exchanged for tokens at the `issuer`.
-            ["", credential] if aws_service.is_none() => {
-                let uri = match config.iceberg_catalog_oauth2_server_uri() {
-                    "" => format!("{uri}/v1/oauth/tokens"),
-                    named => named.to_owned(),
-                };
-                let issuer = endpoint("iceberg.catalog.oauth2.server.uri", &uri)?;
-                let secret = Secret::new("iceberg.catalog.credential", credential.to_owned());
-                (secret, Some((issuer, config.iceberg_catalog_scope().to_owned())))
-            }
-            _ => {
-                return Err("set only one of iceberg.catalog.token, .credential and .signing.name"
-                    .to_owned());
-            }
+        let are_set = [!token.is_empty(), !credential.is_empty(), aws_service.is_some()];
+        if are_set.into_iter().filter(|is_set| *is_set).count() > 1 {
+            return Err(
+                "set only one of iceberg.catalog.token, .credential and .signing.name".to_owned()
+            );
+        }
+
+        let (secret, issuer) = if credential.is_empty() {
+            (Secret::new("iceberg.catalog.token", token.to_owned()), None)
+        } else {
+            // An OAuth2 credential is exchanged for tokens at the `issuer`.
+            let issuer_uri = match config.iceberg_catalog_oauth2_server_uri() {
+                "" => format!("{uri}/v1/oauth/tokens"),
+                named => named.to_owned(),
+            };
+            let issuer = endpoint("iceberg.catalog.oauth2.server.uri", &issuer_uri)?;
+            let secret = Secret::new("iceberg.catalog.credential", credential.to_owned());
+            (secret, Some((issuer, config.iceberg_catalog_scope().to_owned())))
         };
 
         Ok(Some(Self {
@@ -157,7 +157,7 @@ impl Remote {
             "properties": first.properties,
         });
         request["properties"]["format-version"] = first.format_version.to_string().into();
-        for (name, value) in TIDY {
+        for (name, value) in METADATA_CLEANUP {
             request["properties"][name] = value.into();
         }
 
@@ -206,10 +206,10 @@ impl Remote {
     /// The outcome is reported to `self.dependency`, which tracks the catalog's health.
     async fn call(&self, path: &str, body: Option<&Value>, expected: &[u16]) -> Result<Response> {
         let secret = self.secret.value(&self.dependency).await;
-        let credential = Fingerprint::new(&[&self.endpoint.url.origin(), &secret]);
+        let fingerprint = Fingerprint::new(&[&self.endpoint.url.origin(), &secret]);
         // Fails without a request during the pause after the catalog has refused this credential.
-        self.dependency.admit(credential)?;
-        let (token, is_fresh) = self.token(secret, credential).await?;
+        self.dependency.admit(fingerprint)?;
+        let (token, is_fresh) = self.token(secret, fingerprint).await?;
 
         let bearer = format!("Bearer {token}");
         let mut headers = vec![("Content-Type", "application/json")];
@@ -240,7 +240,7 @@ impl Remote {
         // 401 and 419 refuse the token. If it is fresh, the credential is wrong, and calls pause. A
         // remembered token may only have expired, so the next call asks for a new one.
         match response.status {
-            401 | 419 if is_fresh => self.dependency.refused(credential, PAUSE, &why),
+            401 | 419 if is_fresh => self.dependency.refused(fingerprint, PAUSE, &why),
             401 | 419 => *self.token.lock().await = None,
             _ => self.dependency.failed(&why),
         }
@@ -251,8 +251,8 @@ impl Remote {
     /// token. Otherwise it is `client id:client secret`, and the token is a remembered one, or a
     /// new one from the OAuth2 server. Only a remembered token is not fresh.
     ///
-    /// `credential` identifies `secret`, so that a refused one is not tried again at once.
-    async fn token(&self, secret: String, credential: Fingerprint) -> Result<(String, bool)> {
+    /// `fingerprint` identifies `secret`, so that a refused one is not tried again at once.
+    async fn token(&self, secret: String, fingerprint: Fingerprint) -> Result<(String, bool)> {
         let Some((issuer, scope)) = &self.issuer else { return Ok((secret, true)) };
         let mut remembered = self.token.lock().await;
         if let Some((token, until)) = remembered.as_ref()
@@ -262,7 +262,7 @@ impl Remote {
         }
 
         // Fails without a request during the pause after this credential was refused.
-        self.dependency.admit(credential)?;
+        self.dependency.admit(fingerprint)?;
         let (id, secret) = secret.split_once(':').unwrap_or(("", &secret));
         let [id, secret, scope] = [id, secret, scope].map(escaped);
         let form = format!(
@@ -276,7 +276,7 @@ impl Remote {
                 "{} gives no token for iceberg.catalog.credential: status {}",
                 issuer.url, response.status
             );
-            self.dependency.refused(credential, PAUSE, &why);
+            self.dependency.refused(fingerprint, PAUSE, &why);
             return Err(why.into());
         };
 

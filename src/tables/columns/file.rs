@@ -32,7 +32,7 @@ pub(crate) const CHECKSUM: &str = "vltava.crc32c";
 pub(crate) const CRC: CrcAlgorithm = CrcAlgorithm::Crc32Iscsi;
 
 /// The key in the footer's metadata for the checksum of one column chunk.
-pub(crate) fn sum_note(group: usize, column: usize) -> String {
+pub(crate) fn checksum_key(group: usize, column: usize) -> String {
     format!("vltava.sum.{group}.{column}")
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct FileWriter {
     /// The values of the next row group, for each column.
     leaves: Vec<Leaf>,
     /// The memory of the leaves, in bytes.
-    cost: usize,
+    buffered_bytes: usize,
     /// The checksum of the bytes that were taken.
     digest: Digest,
 }
@@ -57,7 +57,7 @@ impl FileWriter {
         let writer = SerializedFileWriter::new(Vec::new(), schema, properties.build().into())?;
         let leaves =
             writer.schema_descr().columns().iter().map(|column| Leaf::new(column)).collect();
-        Ok(Self { writer, leaves, cost: 0, digest: Digest::new(CRC) })
+        Ok(Self { writer, leaves, buffered_bytes: 0, digest: Digest::new(CRC) })
     }
 
     /// A text that is the same for files with the same columns.
@@ -74,7 +74,7 @@ impl FileWriter {
     /// Appends a row with the [cost](Plan::cost) that its plan has found.
     pub(crate) fn push(&mut self, plan: &Plan, row: &Cell<'_>, cost: usize) -> Result<()> {
         plan.append(row, Levels::default(), 0, &mut self.leaves);
-        self.cost += cost;
+        self.buffered_bytes += cost;
         self.write_group(GROUP_BYTES)
     }
 
@@ -92,7 +92,7 @@ impl FileWriter {
                 }
             }
         }
-        self.cost = self.leaves.iter().map(Leaf::cost).sum();
+        self.buffered_bytes = self.leaves.iter().map(Leaf::cost).sum();
         self.write_group(GROUP_BYTES / 2)
     }
 
@@ -101,9 +101,9 @@ impl FileWriter {
     }
 
     /// Writes the buffered values of all columns (the leaves) as a row group, if they take at least
-    /// `cost_min` bytes of memory.
-    fn write_group(&mut self, cost_min: usize) -> Result<()> {
-        if self.cost < cost_min {
+    /// `bytes_min` bytes of memory.
+    fn write_group(&mut self, bytes_min: usize) -> Result<()> {
+        if self.buffered_bytes < bytes_min {
             return Ok(());
         }
 
@@ -112,7 +112,7 @@ impl FileWriter {
         for (index, leaf) in self.leaves.iter().enumerate() {
             let path = self.writer.schema_descr().column(index).path().string();
             if path.starts_with("_kafka.identity.") {
-                let name = sum_note(self.writer.flushed_row_groups().len(), index);
+                let name = checksum_key(self.writer.flushed_row_groups().len(), index);
                 self.writer.append_key_value_metadata(KeyValue::new(name, leaf.sum()));
             }
         }
@@ -124,7 +124,7 @@ impl FileWriter {
             column.close()?;
         }
         group.close()?;
-        self.cost = 0;
+        self.buffered_bytes = 0;
         Ok(())
     }
 

@@ -119,42 +119,42 @@ impl Layout {
         // The other rules are only for Protobuf.
         let Some(message) = protobuf_message(members) else { return columns };
 
-        // For Protobuf, a key is `MESSAGE NUMBER` or `MESSAGE.NAME`. Release 0.3.0 has stored only
-        // the first kind. Match such a column by its name, provided that it agrees with the member
-        // on whether it holds JSON text. If a field has got further columns for other types, such
-        // as `name_2`, match those also by the number.
+        // Next, the columns of release 0.3.0, by their names. For Protobuf a key is
+        // `MESSAGE NUMBER` or `MESSAGE.NAME`, and that release has stored only the first kind.
         let number_prefix = format!("{message} ");
         let name_prefix = format!("{message}.");
         match_free_columns(&mut columns, fields, members, |member, column| {
+            // A key counts only if the column and the member agree on whether they hold JSON text.
             let has_key_with = |prefix: &str| {
                 column_keys[column].iter().any(|key| {
                     key.starts_with(prefix)
                         && key.ends_with(AS_JSON) == is_json(&members[member].shape)
                 })
             };
+            let has_only_old_keys = has_key_with(&number_prefix) && !has_key_with(&name_prefix);
+
+            // A field whose type has changed has further columns, such as `name_2`. Their names
+            // differ from the field's, so they must have its number.
             let is_further_column =
                 fields[column].name.rsplit_once('_').is_some_and(|(stem, end)| {
                     stem == members[member].name && end.parse::<u16>().is_ok()
                 });
-            (has_name(member, column) || (is_further_column && has_number(member, column)))
-                && has_key_with(&number_prefix)
-                && !has_key_with(&name_prefix)
+            let is_same_field =
+                has_name(member, column) || (is_further_column && has_number(member, column));
+            has_only_old_keys && is_same_field
         });
 
         // Last, a renamed field is found by its number. That is safe only if the numbers are
-        // stable: the message is not Connect's, and no matched field has a new number. The column
-        // must not be one whose field was dropped in some version, or that another member claims
-        // by its name or keys.
+        // stable: the message is not Connect's, and no matched field has a new number.
         let is_renumbered = (0..members.len()).any(|member| {
             numbers[member].is_some()
                 && columns[member].is_some_and(|column| !has_number(member, column))
         });
         if !is_named_by_connect(message) && !is_renumbered {
             match_free_columns(&mut columns, fields, members, |member, column| {
-                has_number(member, column)
-                    && !column_keys[column].contains(DROPPED)
-                    && !(0..members.len())
-                        .any(|other| has_name(other, column) || has_key(other, column))
+                let was_dropped = column_keys[column].contains(DROPPED);
+                let is_claimed_by = |other| has_name(other, column) || has_key(other, column);
+                has_number(member, column) && !was_dropped && !(0..members.len()).any(is_claimed_by)
             });
         }
         columns
@@ -193,7 +193,8 @@ impl Layout {
             });
             let field = &mut fields[column];
             sources.insert(field.id, position);
-            // A column remembers the number only of its first field, but the other keys of all.
+            // A column remembers the Protobuf number only of the first member that it takes. It
+            // remembers the other keys of every member.
             self.keys
                 .entry(field.id)
                 .or_insert_with(|| Keys::from_iter(number_key(member)))

@@ -79,9 +79,8 @@ fn repeated(name: &str, fields: Vec<Option<TypePtr>>) -> Result<Vec<TypePtr>> {
 
 /// The Parquet type of a column of `scalar` values.
 fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Result<TypePtr> {
-    // `plain` begins a type that has only a physical form, and `with` one with a logical type too.
     let plain = |physical| Parquet::primitive_type_builder(name, physical);
-    let with = |physical, logical| plain(physical).with_logical_type(Some(logical));
+    let annotated = |physical, logical| plain(physical).with_logical_type(Some(logical));
     let builder = match scalar {
         Scalar::Boolean => plain(Physical::BOOLEAN),
         Scalar::Int => plain(Physical::INT32),
@@ -89,20 +88,25 @@ fn primitive(id: i32, name: &str, scalar: Scalar, repetition: Repetition) -> Res
         Scalar::Float => plain(Physical::FLOAT),
         Scalar::Double => plain(Physical::DOUBLE),
         Scalar::Binary => plain(Physical::BYTE_ARRAY),
-        Scalar::String => with(Physical::BYTE_ARRAY, LogicalType::String),
-        Scalar::Date => with(Physical::INT32, LogicalType::Date),
+        Scalar::String => annotated(Physical::BYTE_ARRAY, LogicalType::String),
+        Scalar::Date => annotated(Physical::INT32, LogicalType::Date),
         // The flag of times and timestamps says whether they are adjusted to UTC.
-        Scalar::Time => with(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
-        Scalar::Instant => with(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS)),
-        Scalar::LocalTime => with(Physical::INT64, LogicalType::timestamp(false, TimeUnit::MICROS)),
+        Scalar::Time => annotated(Physical::INT64, LogicalType::time(false, TimeUnit::MICROS)),
+        Scalar::Instant => {
+            annotated(Physical::INT64, LogicalType::timestamp(true, TimeUnit::MICROS))
+        }
+        Scalar::LocalTime => {
+            annotated(Physical::INT64, LogicalType::timestamp(false, TimeUnit::MICROS))
+        }
         Scalar::Decimal(precision, scale) => {
             let logical = LogicalType::decimal(scale as i32, precision as i32);
-            // The fewest bytes that hold all digits and the sign.
+            // The fewest bytes that hold all digits and the sign. The digits need `ilog2() + 1`
+            // bits, and the sign one more.
             let bytes = (10_u128.pow(precision).ilog2() + 2).div_ceil(8);
             let builder = match precision {
-                ..=9 => with(Physical::INT32, logical),
-                10..=18 => with(Physical::INT64, logical),
-                _ => with(Physical::FIXED_LEN_BYTE_ARRAY, logical).with_length(bytes as i32),
+                ..=9 => annotated(Physical::INT32, logical),
+                10..=18 => annotated(Physical::INT64, logical),
+                _ => annotated(Physical::FIXED_LEN_BYTE_ARRAY, logical).with_length(bytes as i32),
             };
             builder.with_precision(precision as i32).with_scale(scale as i32)
         }

@@ -33,12 +33,15 @@ pub(super) fn describe(footer: &ParquetMetaData) -> DataFile {
             file.null_value_counts.push(OfColumn { key, value });
         }
 
-        // The file has bounds only if each chunk with a value has them.
-        let with_values = chunks.filter(|chunk| nulls(chunk) != chunk.num_values().try_into().ok());
+        // The file has bounds only if each chunk has them, except for chunks with only nulls.
+        let with_values = chunks.filter(|chunk| {
+            let has_only_nulls = nulls(chunk) == chunk.num_values().try_into().ok();
+            !has_only_nulls
+        });
         let Some(ranges) = with_values.map(bounds).collect::<Option<Vec<_>>>() else { continue };
-        let entry = |(_, bytes): Bound<'_>| OfColumn { key, value: bound(bytes) };
-        file.lower_bounds.extend(ranges.iter().map(|[lower, _]| *lower).min().map(entry));
-        file.upper_bounds.extend(ranges.iter().map(|[_, upper]| *upper).max().map(entry));
+        let to_entry = |(_, bytes): Bound<'_>| OfColumn { key, value: bound(bytes) };
+        file.lower_bounds.extend(ranges.iter().map(|[lower, _]| *lower).min().map(to_entry));
+        file.upper_bounds.extend(ranges.iter().map(|[_, upper]| *upper).max().map(to_entry));
     }
     file
 }

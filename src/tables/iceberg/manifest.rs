@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::container;
-use super::metadata::{DAY, Spec};
+use super::metadata::{DAY_FIELD_ID, DAY_FIELD_NAME, Spec};
 use super::schema::Schema;
 use crate::Result;
 
@@ -91,13 +91,13 @@ pub(crate) fn bound(bytes: &[u8]) -> String {
 impl DataFile {
     /// The file's partition, in days since 1970; `None` in a table without partitions.
     pub(crate) fn day(&self) -> Option<i32> {
-        self.partition.get(DAY.0)?.as_i64()?.try_into().ok()
+        self.partition.get(DAY_FIELD_NAME)?.as_i64()?.try_into().ok()
     }
 
     /// Puts the file into the partition of `day`, or into none.
     pub(crate) fn in_day(self, day: Option<i32>) -> Self {
         Self {
-            partition: day.map(|day| (DAY.0.to_owned(), day.into())).into_iter().collect(),
+            partition: day.map(|day| (DAY_FIELD_NAME.to_owned(), day.into())).into_iter().collect(),
             ..self
         }
     }
@@ -137,10 +137,10 @@ impl Manifest {
 
         // The writer partitions by day. The manifest list has the range of days: that of the live
         // files, or of the deleted ones if none is live.
-        let is_empty = files.iter().all(|file| file.status == DELETED);
+        let are_all_deleted = files.iter().all(|file| file.status == DELETED);
         let days = files
             .iter()
-            .filter(|file| is_empty || file.status != DELETED)
+            .filter(|file| are_all_deleted || file.status != DELETED)
             .filter_map(|file| file.data_file.day());
         let lower = days.clone().min().map(|day| bound(&day.to_le_bytes()));
         let upper = days.max().map(|day| bound(&day.to_le_bytes()));
@@ -153,7 +153,7 @@ impl Manifest {
 
         let with_status = |status| files.iter().filter(move |file| file.status == status);
         let count_rows = |status| with_status(status).map(|file| file.data_file.record_count).sum();
-        let earlier = with_status(EXISTING).filter_map(|file| file.sequence_number);
+        let earlier_sequences = with_status(EXISTING).filter_map(|file| file.sequence_number);
 
         let manifest = Self {
             manifest_path,
@@ -161,7 +161,7 @@ impl Manifest {
             partition_spec_id: spec.spec_id,
             manifest_length: bytes.len() as u64,
             sequence_number,
-            min_sequence_number: earlier.fold(sequence_number, i64::min),
+            min_sequence_number: earlier_sequences.fold(sequence_number, i64::min),
             added_snapshot_id,
             added_files_count: with_status(ADDED).count() as u32,
             existing_files_count: with_status(EXISTING).count() as u32,
@@ -180,7 +180,7 @@ impl Manifest {
     /// off at the end of a block would still be valid Avro.
     pub(crate) fn read<F: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<Listed<F>>> {
         let files: Vec<Listed<F>> = container::read(bytes)?;
-        if files.iter().filter(|file| file.status != DELETED).count() == self.living() {
+        if files.iter().filter(|file| file.status != DELETED).count() == self.live_file_count() {
             Ok(files)
         } else {
             Err("it has other files than its list says".into())
@@ -188,7 +188,7 @@ impl Manifest {
     }
 
     /// The number of its files that belong to the snapshot.
-    pub(crate) const fn living(&self) -> usize {
+    pub(crate) const fn live_file_count(&self) -> usize {
         self.added_files_count as usize + self.existing_files_count as usize
     }
 }
@@ -228,12 +228,11 @@ fn manifest_schema(spec: &Spec) -> Value {
         field(134, "content", "int"),
         field(100, "file_path", "string"),
         field(101, "file_format", "string"),
-        // `DAY` is the name and the id of the only field by which the writer partitions. `spec` has
-        // that field or none.
+        // The writer partitions only by the day, so `spec` has that field or none.
         field(
             102,
             "partition",
-            record("r102", &vec![optional(DAY.1, DAY.0, "int"); spec.fields.len()]),
+            record("r102", &vec![optional(DAY_FIELD_ID, DAY_FIELD_NAME, "int"); spec.fields.len()]),
         ),
         field(103, "record_count", "long"),
         field(104, "file_size_in_bytes", "long"),

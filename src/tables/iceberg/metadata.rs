@@ -12,7 +12,8 @@ use vltava_protocol::types::Millis;
 pub(crate) const EARLIER_FILES: usize = 3;
 pub(crate) const MAIN: &str = "main";
 /// The name and the id of the one field by which the writer partitions.
-pub(super) const DAY: (&str, i32) = ("_written_day", 1_000);
+pub(super) const DAY_FIELD_NAME: &str = "_written_day";
+pub(super) const DAY_FIELD_ID: i32 = 1_000;
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -70,8 +71,7 @@ pub(crate) struct Spec {
 impl Spec {
     /// The spec by the days of a column, or without partitions.
     pub(crate) fn by_days_of(column: Option<i32>) -> Self {
-        let field =
-            |id| json!({"source-id": id, "field-id": DAY.1, "name": DAY.0, "transform": "day"});
+        let field = |id| json!({"source-id": id, "field-id": DAY_FIELD_ID, "name": DAY_FIELD_NAME, "transform": "day"});
         Self { spec_id: 0, fields: column.map(field).into_iter().collect() }
     }
 
@@ -185,10 +185,10 @@ impl Metadata {
             Some(current) => json!({MAIN: {"snapshot-id": current.snapshot_id, "type": "branch"}}),
             None => json!({}),
         };
-        // Iceberg numbers partition fields from 1000 on, so a table without any has 999. `DAY.1` is
-        // 1000, the id of the only field by which the writer partitions.
+        // Iceberg numbers partition fields from 1000 on, so a table without any has 999. The
+        // writer partitions only by the day, which has the id 1000.
         let is_unpartitioned = self.partition_specs.iter().all(|spec| spec.fields.is_empty());
-        let last_partition_id = if is_unpartitioned { DAY.1 - 1 } else { DAY.1 };
+        let last_partition_id = if is_unpartitioned { DAY_FIELD_ID - 1 } else { DAY_FIELD_ID };
 
         json!({
             "format-version": self.format_version,
@@ -201,7 +201,7 @@ impl Metadata {
             "schemas": self.schemas,
             "default-spec-id": 0,
             "partition-specs": self.partition_specs,
-        "last-partition-id": last_partition_id,
+            "last-partition-id": last_partition_id,
             "default-sort-order-id": 0,
             "sort-orders": [{"order-id": 0, "fields": []}],
             "properties": self.properties,
