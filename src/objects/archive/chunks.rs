@@ -24,9 +24,9 @@ const LEVEL: i32 = 3;
 #[derive(Debug, PartialEq, Eq)]
 enum Stored {
     /// Each chunk has the size of the original, plus this many bytes.
-    Longer(u64),
+    Uncompressed(u64),
     /// The position of each chunk, and the end of the last.
-    At(Vec<u64>),
+    Compressed(Vec<u64>),
 }
 
 /// The positions of a segment's bytes in its object.
@@ -42,7 +42,7 @@ pub(super) struct Chunks {
 impl Chunks {
     /// The layout of a segment that is stored unchanged, without compression or encryption.
     pub(super) const fn plain(size: u64, piece_bytes: u64) -> Self {
-        Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
+        Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Uncompressed(0) }
     }
 
     /// Returns the layout of a segment that is compressed, encrypted or both: where each chunk lies
@@ -67,7 +67,7 @@ impl Chunks {
 
         let stored = match sizes {
             // Each stored chunk is longer than the plain one by its nonce and tag.
-            None => Stored::Longer(SEAL_BYTES as u64),
+            None => Stored::Uncompressed(SEAL_BYTES as u64),
             Some(sizes) => {
                 // Compression and encryption can make a chunk only slightly larger.
                 let plain = chunk_bytes.min(size);
@@ -86,7 +86,7 @@ impl Chunks {
                     position += u64::from(*stored);
                     positions.push(position);
                 }
-                Stored::At(positions)
+                Stored::Compressed(positions)
             }
         };
 
@@ -97,13 +97,13 @@ impl Chunks {
     /// The heap memory of this chunk layout, in bytes.
     pub(super) const fn heap_bytes(&self) -> usize {
         match &self.stored {
-            Stored::Longer(_) => 0,
-            Stored::At(positions) => positions.len() * size_of::<u64>(),
+            Stored::Uncompressed(_) => 0,
+            Stored::Compressed(positions) => positions.len() * size_of::<u64>(),
         }
     }
 
     pub(super) fn is_plain(&self) -> bool {
-        self.stored == Stored::Longer(0)
+        self.stored == Stored::Uncompressed(0)
     }
 
     pub(super) const fn pieces(&self) -> u64 {
@@ -124,8 +124,8 @@ impl Chunks {
     fn stored_position(&self, position: u64) -> u64 {
         let chunks_before = position.div_ceil(self.chunk_bytes);
         match &self.stored {
-            Stored::Longer(overhead) => position + chunks_before * overhead,
-            Stored::At(positions) => positions[chunks_before as usize],
+            Stored::Uncompressed(overhead) => position + chunks_before * overhead,
+            Stored::Compressed(positions) => positions[chunks_before as usize],
         }
     }
 
@@ -139,30 +139,28 @@ impl Chunks {
     ) -> Result<Bytes, Error> {
         let piece = self.piece(number);
         // `piece` is a range of the plain segment, and `in_object` maps such a range to the stored
-        // object. `base` is the position in the object at which the bytes of `stored` begin.
-        let base = self.in_object(&piece).start;
+        // object.
+        let stored_start = self.in_object(&piece).start;
         let mut stored = Vec::from(stored);
         let mut plain = vec![0; (piece.end - piece.start) as usize];
 
         let mut start = piece.start;
         for target in plain.chunks_mut(self.chunk_bytes as usize) {
             let in_object = self.in_object(&(start..start + target.len() as u64));
-            let chunk =
-                &mut stored[(in_object.start - base) as usize..(in_object.end - base) as usize];
+            let chunk = &mut stored[(in_object.start - stored_start) as usize
+                ..(in_object.end - stored_start) as usize];
             let chunk = match key {
                 Some(key) => key.open(chunk)?,
                 None => &*chunk,
             };
 
-            // `Longer` is the layout of chunks that are only encrypted, and `At` that of compressed
-            // ones.
             let is_unpacked = match self.stored {
-                Stored::Longer(_) if chunk.len() == target.len() => {
+                Stored::Uncompressed(_) if chunk.len() == target.len() => {
                     target.copy_from_slice(chunk);
                     true
                 }
-                Stored::Longer(_) => false,
-                Stored::At(_) => {
+                Stored::Uncompressed(_) => false,
+                Stored::Compressed(_) => {
                     zstd::bulk::decompress_to_buffer(chunk, target).ok() == Some(target.len())
                 }
             };

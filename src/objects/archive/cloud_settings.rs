@@ -23,13 +23,16 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
         Some(text) => {
             let mut excluded = [AZURE.account, AZURE.key, AZURE.endpoint].into_iter();
             if let Some(other) = excluded.find(|key| keys.text(key).is_some()) {
-                return Err(keys.wrong(CONNECTION_STRING, &format!("cannot be set with {other}")));
+                return Err(
+                    keys.problem_with(CONNECTION_STRING, &format!("cannot be set with {other}"))
+                );
             }
             if keys.text(AZURE.sas).is_some() {
                 keys.warn(AZURE.sas, &format!("has no effect beside {CONNECTION_STRING}"));
             }
-            Account::from_connection_string(&text)
-                .map_err(|why| keys.wrong(CONNECTION_STRING, &format!("is not valid: {why}")))?
+            Account::from_connection_string(&text).map_err(|why| {
+                keys.problem_with(CONNECTION_STRING, &format!("is not valid: {why}"))
+            })?
         }
         None => Account::read(&AZURE, &mut |key| keys.text(key))
             .map_err(|why| format!("{prefix}{why}"))?,
@@ -41,7 +44,7 @@ pub(super) fn read_azure(keys: &mut Unread<'_>) -> Result<Place, String> {
     if identity.is_set() && account.access != Access::Bearer {
         let why =
             "has an account key or a SAS token, and the settings of an identity too: remove one";
-        return Err(keys.wrong("storage.azure.*", why));
+        return Err(keys.problem_with("storage.azure.*", why));
     }
     Ok(Place::Azure(Box::new(azure::Settings { place, account, identity })))
 }
@@ -71,7 +74,7 @@ pub(super) fn read_part_bytes(
     };
     match keys.number(key, bytes_min..=INT_MAX)?.map(|bytes| bytes as usize) {
         Some(bytes) if matches!(place, Place::Gcs(_)) && !bytes.is_multiple_of(CHUNK_UNIT) => {
-            Err(keys.wrong(key, &format!("must be a multiple of {CHUNK_UNIT}")))
+            Err(keys.problem_with(key, &format!("must be a multiple of {CHUNK_UNIT}")))
         }
         bytes => Ok(bytes),
     }

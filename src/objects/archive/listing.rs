@@ -141,18 +141,20 @@ impl Shared {
         let layout = &self.settings.layout;
         let mut partitions = Vec::new();
         for folder in self.store.list(layout.prefix()).await?.folders {
-            // `front` is the topic's name, in Kafka's layout with the partition's number after it.
-            let Some((front, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id) else {
+            // A folder's name ends with the topic's id. The part before that is the topic's name,
+            // followed in Kafka's layout by the partition's number.
+            let Some((name_part, id)) = folder.strip_prefix(layout.prefix()).and_then(split_id)
+            else {
                 continue;
             };
-            if !front.starts_with(prefix.unwrap_or_default()) {
+            if !name_part.starts_with(prefix.unwrap_or_default()) {
                 continue;
             }
 
             // In Kafka's layout the partition is in the folder's name. In Aiven's it is a folder
             // inside.
             if let Layout::Kafka = layout {
-                if let Some((topic, number)) = front.rsplit_once('-')
+                if let Some((topic, number)) = name_part.rsplit_once('-')
                     && let Some(partition) = parse_partition(number)
                 {
                     partitions.push((topic.to_owned(), id, partition));
@@ -162,7 +164,7 @@ impl Shared {
             for inner in self.store.list(&folder).await?.folders {
                 let number = inner.strip_prefix(&folder).and_then(|name| name.strip_suffix('/'));
                 if let Some(partition) = number.and_then(parse_partition) {
-                    partitions.push((front.to_owned(), id, partition));
+                    partitions.push((name_part.to_owned(), id, partition));
                 }
             }
         }

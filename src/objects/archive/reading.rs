@@ -11,7 +11,7 @@ use super::chunks::Chunks;
 use super::layout::{INDEXES, LOG, Layout, MANIFEST, index_suffix};
 use super::manifest::{self, INDEX_BYTES_MAX, Manifest};
 use super::{Archive, Error, IndexKind, SegmentKey, Shared};
-use crate::object_store::aside;
+use crate::object_store::run_blocking;
 use vltava_protocol::types::Offset;
 
 /// The most download units (pieces) that are read ahead of a reader.
@@ -55,20 +55,21 @@ impl Archive {
         let mut parts = Vec::new();
         for number in first..=last {
             let piece = chunks.piece(number);
-            let cached = piece_key(key, chunks, number);
+            let cache_key = piece_key(key, chunks, number);
             // The wanted bytes, counted from the start of the piece.
             let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
 
             // The reader seems to read sequentially if this piece was read ahead, or if the one
             // before it is cached. Then it is worth downloading several pieces ahead.
             let previous = piece_key(key, chunks, number.saturating_sub(1));
-            let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&previous));
+            let is_sequential =
+                self.0.cache.note_reader_at(&cache_key, (number > 0).then_some(&previous));
             // A single lookup in a segment, as for an offset by time, reads only one piece ahead.
             let pieces_ahead = if is_sequential { AHEAD_MAX } else { 1 };
 
             // Start this piece and the next ones, and only then wait.
             let download = || self.0.download_piece(key, &manifest, number);
-            let reading = self.0.cache.begin(cached, Some(range), &download);
+            let reading = self.0.cache.begin(cache_key, Some(range), &download);
             self.read_ahead(key, &manifest, number + 1, pieces_ahead);
             parts.push(self.0.cache.bytes(reading, &download).await?.unwrap_or_default());
         }
@@ -171,7 +172,7 @@ impl Shared {
                 Manifest { chunks, indexes, key: None, end_offset: None, master_changes: None }
             } else {
                 let bytes = shared.store.get(&(stem + MANIFEST), manifest::BYTES_MAX).await?;
-                aside(move || {
+                run_blocking(move || {
                     manifest::decode(&bytes, shared.keys.as_ref(), &shared.masters(), piece_bytes)
                 })
                 .await?
@@ -189,20 +190,19 @@ impl Shared {
         kind: IndexKind,
     ) -> Download {
         let manifest = manifest.clone();
-        let place = manifest.indexes[kind as usize].clone();
-        let bytes = place.as_ref().map_or(0, |place| place.end - place.start);
+        let range = manifest.indexes[kind as usize].clone();
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
         // `stem` is the part of the key that all objects of the segment have in common.
         self.download(key, bytes, move |shared, stem| async move {
             // Only Aiven's layout has ranges in its manifest.
-            let Some(place) = place else {
+            let Some(range) = range else {
                 return match shared.store.get(&(stem + index_suffix(kind)), INDEX_BYTES_MAX).await {
                     Err(Error::NotFound(_)) if kind == IndexKind::Transactions => Ok(Value::Absent),
                     result => result.map(Value::Bytes),
                 };
             };
-            let stored = shared.store.get_range(&(stem + INDEXES), place).await?;
-            // Decrypt on another thread.
-            let opened = aside(move || match &manifest.key {
+            let stored = shared.store.get_range(&(stem + INDEXES), range).await?;
+            let opened = run_blocking(move || match &manifest.key {
                 Some(key) => key.open(&mut Vec::from(stored)).map(Bytes::copy_from_slice),
                 None => Ok(stored),
             });
@@ -226,7 +226,7 @@ impl Shared {
                 return Ok(Value::Bytes(stored));
             }
             let plain =
-                aside(move || manifest.chunks.unpack(number, stored, manifest.key.as_ref()));
+                run_blocking(move || manifest.chunks.unpack(number, stored, manifest.key.as_ref()));
             plain.await.map(Value::Bytes)
         })
     }

@@ -85,7 +85,7 @@ impl Unread<'_> {
     }
 
     fn needed(&mut self, key: &str) -> Result<String, String> {
-        self.text(key).ok_or_else(|| self.wrong(key, "is needed"))
+        self.text(key).ok_or_else(|| self.problem_with(key, "is needed"))
     }
 
     /// Reads the name of a bucket or a container.
@@ -93,23 +93,23 @@ impl Unread<'_> {
         let why = "must be a name without a slash or a query: key.prefix names a folder";
         let name = self.needed(key)?;
         if name.contains(['/', '?']) {
-            return Err(self.wrong(key, why));
+            return Err(self.problem_with(key, why));
         }
         Ok(name)
     }
 
     /// A message about `key`, which it names with its prefix.
-    pub(super) fn wrong(&self, key: &str, why: &str) -> String {
+    pub(super) fn problem_with(&self, key: &str, why: &str) -> String {
         format!("{}{key} {why}", self.prefix)
     }
 
     pub(super) fn warn(&mut self, key: &str, why: &str) {
-        self.warnings.push(self.wrong(key, why));
+        self.warnings.push(self.problem_with(key, why));
     }
 
     fn flag(&mut self, key: &str) -> Result<Option<bool>, String> {
         let parsed = self.text(key).map(|text| text.to_ascii_lowercase().parse());
-        parsed.transpose().map_err(|_| self.wrong(key, "must be true or false"))
+        parsed.transpose().map_err(|_| self.problem_with(key, "must be true or false"))
     }
 
     /// Takes the value of `key` as a number within `range`.
@@ -121,7 +121,7 @@ impl Unread<'_> {
         let Some(text) = self.text(key) else { return Ok(None) };
         let number = text.parse().ok().filter(|number| range.contains(number));
         let why = format!("must be a number from {} to {}, not {text}", range.start(), range.end());
-        number.map(Some).ok_or_else(|| self.wrong(key, &why))
+        number.map(Some).ok_or_else(|| self.problem_with(key, &why))
     }
 
     /// Reads a size or time setting, where -1 stands for `unlimited`.
@@ -209,7 +209,7 @@ impl Settings {
     fn read_kafka(keys: &mut Unread<'_>) -> Result<Self, String> {
         let why =
             "is needed: remote segments in a temporary directory would be lost at the next start";
-        let dir = keys.text("dir").ok_or_else(|| keys.wrong("dir", why))?;
+        let dir = keys.text("dir").ok_or_else(|| keys.problem_with("dir", why))?;
         let root = PathBuf::from(dir).join("kafka-tiered-storage");
         if keys.flag("delete.on.close")? == Some(true) {
             keys.warn(
@@ -227,9 +227,10 @@ impl Settings {
     /// Reads the settings of Aiven's plug-in, except for those of the cache.
     fn read_aiven(keys: &mut Unread<'_>) -> Result<Self, String> {
         if keys.text("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
-            return Err(
-                keys.wrong("segment.format", "must be kafka: Vltava does not write Iceberg tables")
-            );
+            return Err(keys.problem_with(
+                "segment.format",
+                "must be kafka: Vltava does not write Iceberg tables",
+            ));
         }
 
         let layout = Layout::Aiven(keys.text("key.prefix").unwrap_or_default());
@@ -237,31 +238,34 @@ impl Settings {
         let chunk_bytes = keys.number("chunk.size", 1..=INT_MAX / 2)?;
         let why = "is needed: set it to a number of bytes, such as 4194304";
         settings.chunk_bytes =
-            chunk_bytes.ok_or_else(|| keys.wrong("chunk.size", why))?.unsigned_abs();
+            chunk_bytes.ok_or_else(|| keys.problem_with("chunk.size", why))?.unsigned_abs();
 
-        let heuristic = "compression.heuristic.enabled";
-        settings.compression = match (keys.flag("compression.enabled")?, keys.flag(heuristic)?) {
+        let heuristic_key = "compression.heuristic.enabled";
+        settings.compression = match (keys.flag("compression.enabled")?, keys.flag(heuristic_key)?)
+        {
             // Compress only those segments whose first batch is not compressed already.
             (Some(true), Some(true)) => Compression::Heuristic,
             (Some(true), _) => Compression::Always,
-            (_, Some(true)) => return Err(keys.wrong(heuristic, "needs compression.enabled=true")),
+            (_, Some(true)) => {
+                return Err(keys.problem_with(heuristic_key, "needs compression.enabled=true"));
+            }
             _ => Compression::Never,
         };
         settings.key_pairs = read_key_pairs(keys)?;
         let is_plain = settings.compression == Compression::Never && settings.key_pairs.is_none();
         if !is_plain && settings.chunk_bytes > CHUNK_BYTES_MAX {
             let why = format!("must be at most {CHUNK_BYTES_MAX} with compression or encryption");
-            return Err(keys.wrong("chunk.size", &why));
+            return Err(keys.problem_with("chunk.size", &why));
         }
 
         // Which fields go into a segment's custom metadata. A field's tag is its index in `FIELDS`.
-        let include = "custom.metadata.fields.include";
-        for name in keys.list(include) {
+        let include_key = "custom.metadata.fields.include";
+        for name in keys.list(include_key) {
             let why = format!("contains {name}, which is not one of {}", FIELDS.join(", "));
             let tag = FIELDS
                 .iter()
                 .position(|field| *field == name)
-                .ok_or_else(|| keys.wrong(include, &why))?;
+                .ok_or_else(|| keys.problem_with(include_key, &why))?;
             settings.fields[tag] = true;
         }
 
@@ -314,39 +318,42 @@ fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
              filesystem.FileSystemStorage"
         ),
     };
-    Err(keys.wrong(key, &why))
+    Err(keys.problem_with(key, &why))
 }
 
 /// Reads the settings of an S3 bucket.
 fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
     let name = "storage.s3.bucket.name";
-    let url = "storage.s3.endpoint.url";
-    let class = "storage.s3.storage.class";
+    let url_key = "storage.s3.endpoint.url";
+    let class_key = "storage.s3.storage.class";
     let place = keys.bucket(name)?;
-    let endpoint = keys.text(url);
-    let storage_class = keys.text(class);
+    let endpoint = keys.text(url_key);
+    let storage_class = keys.text(class_key);
 
     if endpoint.as_ref().is_some_and(|endpoint| Url::parse(endpoint).is_none()) {
-        return Err(keys.wrong(url, "must be http(s)://HOST[:PORT], without a user or a password"));
+        return Err(keys
+            .problem_with(url_key, "must be http(s)://HOST[:PORT], without a user or a password"));
     }
     match storage_class.as_deref() {
         Some("GLACIER" | "DEEP_ARCHIVE") => {
             keys.warn(
-                class,
+                class_key,
                 "names an archive storage class, whose objects consumers cannot read: use one \
                  such as STANDARD or STANDARD_IA",
             );
         }
         Some(name) if !name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
-            return Err(keys.wrong(class, "must be a name such as STANDARD or STANDARD_IA"));
+            return Err(
+                keys.problem_with(class_key, "must be a name such as STANDARD or STANDARD_IA")
+            );
         }
         _ => {}
     }
 
-    let check = "storage.aws.certificate.check.enabled";
-    if keys.flag(check)? == Some(false) {
+    let check_key = "storage.aws.certificate.check.enabled";
+    if keys.flag(check_key)? == Some(false) {
         keys.warn(
-            check,
+            check_key,
             "has no effect: certificates are always checked. Use AWS_CA_BUNDLE to trust other authorities",
         );
     }
@@ -359,7 +366,7 @@ fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
         // path.
         is_virtual: Some(keys.flag("storage.s3.path.style.access.enabled")? != Some(true)),
         keys: read_source(keys)?,
-        storage_class: storage_class.filter(|class| class != "STANDARD"),
+        storage_class: storage_class.filter(|class_key| class_key != "STANDARD"),
         needs_md5: keys.flag("storage.s3.legacy.md5.plugin.enabled")?.unwrap_or(false),
     })
 }
@@ -374,12 +381,12 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
     let id = "storage.aws.access.key.id";
     let secret = "storage.aws.secret.access.key";
     let file = "storage.aws.credentials.file";
-    let class = "storage.aws.credentials.provider.class";
+    let class_key = "storage.aws.credentials.provider.class";
     let token = keys.text("storage.aws.session.token");
     let fixed = match (keys.text(id), keys.text(secret)) {
         (Some(id), Some(secret)) => Some(Keys { id, secret, token }),
         (None, None) => None,
-        _ => return Err(keys.wrong(id, &format!("and {secret} must be set together"))),
+        _ => return Err(keys.problem_with(id, &format!("and {secret} must be set together"))),
     };
 
     // The addresses that the settings give for the role of a container or an instance.
@@ -396,30 +403,30 @@ fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
 
     // `origins` are the places in which a provider looks for keys. `Source::First` uses the first
     // of them that has any.
-    let (source, origins) = match (fixed, keys.text(file), keys.text(class)) {
+    let (source, origins) = match (fixed, keys.text(file), keys.text(class_key)) {
         (Some(fixed), None, None) => (Source::Fixed(fixed), &[][..]),
         (None, Some(file), None) => (Source::File(file.into()), &[][..]),
         (None, None, provider) => {
             let why = "names a provider that Vltava does not have. It takes keys from the settings, the \
                        environment, files, a web identity, and the role of a container or an instance";
-            let origins =
-                provider_origins(provider.as_deref()).ok_or_else(|| keys.wrong(class, why))?;
+            let origins = provider_origins(provider.as_deref())
+                .ok_or_else(|| keys.problem_with(class_key, why))?;
             (Source::First(Chain::new(origins)), origins)
         }
-        _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
+        _ => {
+            return Err(keys
+                .problem_with(id, &format!("or {file} or {class_key} may be set, but only one")));
+        }
     };
 
+    let Some((origin, key, address)) = addresses.pop() else { return Ok(source) };
     // A URL is accepted only if there is no second one, and if the provider would look at that
     // role.
-    match addresses.pop() {
-        None => Ok(source),
-        Some((origin, _, address)) if addresses.is_empty() && origins.contains(&origin) => {
-            Ok(Source::First(Chain::at(origin, address)))
-        }
-        Some((_, key, _)) => {
-            Err(keys.wrong(key, "excludes the other sources of keys: set only one"))
-        }
+    let has_second_url = !addresses.is_empty();
+    if has_second_url || !origins.contains(&origin) {
+        return Err(keys.problem_with(key, "excludes the other sources of keys: set only one"));
     }
+    Ok(Source::First(Chain::at(origin, address)))
 }
 
 /// The locations where a provider of Amazon's library looks for keys.
@@ -454,7 +461,7 @@ fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
 
     if !pairs.contains_key(&active) || active.contains(':') {
         let why = "must be one of encryption.key.pairs, without a colon";
-        return Err(keys.wrong("encryption.key.pair.id", why));
+        return Err(keys.problem_with("encryption.key.pair.id", why));
     }
     Ok(Some(KeyFiles { active, pairs }))
 }
@@ -477,21 +484,21 @@ fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> 
         }
     }
 
-    let class = "fetch.chunk.cache.class";
-    let size = "fetch.chunk.cache.size";
+    let class_key = "fetch.chunk.cache.class";
+    let size_key = "fetch.chunk.cache.size";
     limits.dir = keys.text("fetch.chunk.cache.path").map(PathBuf::from);
-    // The outer `Option` says whether a class is set, and the inner whether it is one of Aiven's.
-    match keys.text(class).as_deref().map(|name| name.strip_prefix(CACHES)) {
+    // Without a class, the cache is on the disk. A class outside Aiven's package is `Some(None)`.
+    match keys.text(class_key).as_deref().map(|name| name.strip_prefix(CACHES)) {
         None | Some(Some("DiskChunkCache" | "DiskBasedChunkCache")) => {
-            limits.disk = keys.limit(size, u64::MAX / 2)?.unwrap_or(limits.disk);
+            limits.disk = keys.limit(size_key, u64::MAX / 2)?.unwrap_or(limits.disk);
         }
         Some(Some("MemoryChunkCache" | "InMemoryChunkCache")) => {
-            limits.memory = keys.limit(size, 1 << 30)?.unwrap_or(limits.memory);
+            limits.memory = keys.limit(size_key, 1 << 30)?.unwrap_or(limits.memory);
             limits.disk = 0;
         }
         Some(_) => {
             let why = format!("must be {CACHES}DiskChunkCache or {CACHES}MemoryChunkCache");
-            return Err(keys.wrong(class, &why));
+            return Err(keys.problem_with(class_key, &why));
         }
     }
 

@@ -14,7 +14,7 @@ use super::manifest::{self, INDEX_BYTES_MAX, Written};
 use super::sealing::DataKey;
 use super::settings::Compression;
 use super::{Archive, Copied, Error, IndexKind, SegmentKey, SegmentUpload, Shared};
-use crate::object_store::{Upload, aside};
+use crate::object_store::{Upload, run_blocking};
 use vltava_log::files::{File, read_exact_at};
 use vltava_protocol::wire::compression::Codec;
 use vltava_protocol::wire::records::BatchHeader;
@@ -98,7 +98,7 @@ impl Archive {
         let object = layout.stem(key)? + MANIFEST;
         let task = async move {
             let old = store.get(&object, manifest::BYTES_MAX).await?;
-            let new = aside(move || {
+            let new = run_blocking(move || {
                 manifest::rewrap(&old, shared.keys.as_ref(), &shared.masters(), master.as_deref())
             });
             store.put(&object, new.await?.into()).await
@@ -136,17 +136,17 @@ impl Shared {
             Layout::Kafka => {
                 // Each index is an object of its own. The log comes last, and completes the
                 // segment.
-                let mut stored = 0;
+                let mut stored_bytes = 0;
                 for (kind, index) in IndexKind::ALL.into_iter().zip(segment.indexes()) {
                     if let Some(index) = index {
-                        stored += self
+                        stored_bytes += self
                             .put(format!("{stem}{}", index_suffix(kind)), index.clone())
                             .await?;
                     }
                 }
                 let (log_bytes, _) =
                     self.write_log(segment, stem, &Packing::default(), feed).await?;
-                Ok(stored + log_bytes)
+                Ok(stored_bytes + log_bytes)
             }
         }
     }
@@ -169,39 +169,39 @@ impl Shared {
         let may_compress = segment.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
 
         // Prepare on a blocking thread: making the key and encrypting the indexes take CPU time,
-        // and the choice of compression may read the disk. `wrapped` is the segment's new data key
-        // in the encrypted form that its manifest stores. `Packing` says how the chunks are
-        // transformed.
-        let prepared = aside(move || {
-            let (key, wrapped) = shared
-                .keys
-                .as_ref()
-                .map(|keys| keys.new_key(&shared.masters(), master.as_deref()))
-                .transpose()?
-                .unzip();
+        // and the choice of compression may read the disk.
+        let prepared = run_blocking(move || {
+            // With encryption, the segment gets a new data key. Its manifest stores the key in an
+            // encrypted ("wrapped") form.
+            let new_key = match &shared.keys {
+                Some(keys) => Some(keys.new_key(&shared.masters(), master.as_deref())?),
+                None => None,
+            };
+            let (key, wrapped_key) = new_key.unzip();
+
             let seal = |index: Bytes| match &key {
                 Some(key) if !index.is_empty() => key.seal(&index).into(),
                 _ => index,
             };
             let indexes = indexes.map(|index| index.map(seal));
             let compresses = may_compress && should_compress(shared.settings.compression, &*log);
-            Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped, indexes))
+            Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped_key, indexes))
         });
         let (packing, wrapped_key, indexes) = prepared.await?;
 
-        let (mut stored, sizes) = self.write_log(segment, stem, &packing, feed).await?;
+        let (mut stored_bytes, chunk_sizes) = self.write_log(segment, stem, &packing, feed).await?;
         let joined = indexes.iter().flatten().cloned().collect::<Vec<_>>().concat();
-        stored += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
+        stored_bytes += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
 
-        let indexes = indexes.map(|index| index.map(|index| index.len()));
+        let index_sizes = indexes.map(|index| index.map(|index| index.len()));
         let written = Written {
             chunk_bytes,
-            sizes: packing.compresses.then_some(sizes),
-            indexes,
+            sizes: packing.compresses.then_some(chunk_sizes),
+            indexes: index_sizes,
             key: wrapped_key,
         };
         let manifest = manifest::encode(segment, &written);
-        Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
+        Ok(stored_bytes + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
     }
 
     /// Uploads the segment's records, compressed and encrypted as `packing` says. They come from
@@ -216,27 +216,27 @@ impl Shared {
         feed: Option<Feed>,
     ) -> Result<(u64, Vec<u32>), Error> {
         let chunk_bytes = self.settings.chunk_bytes;
-        let mut step = self.settings.piece_bytes;
+        let mut step_bytes = self.settings.piece_bytes;
         if packing.compresses || packing.key.is_some() {
             // Chunks are compressed and encrypted one by one, so each step must consist of whole
             // chunks.
-            step = chunk_bytes * (step / chunk_bytes).max(1);
+            step_bytes = chunk_bytes * (step_bytes / chunk_bytes).max(1);
         }
 
         let key = format!("{stem}{LOG}");
         let mut upload = Upload::new(&self.store, &key, self.settings.part_bytes);
         let mut sizes = Vec::new();
         // Read, compress and encrypt one step at a time, so that memory stays bounded.
-        for start in (0..segment.size).step_by(step as usize) {
+        for start in (0..segment.size).step_by(step_bytes as usize) {
             let log = segment.log.clone();
             let packing = packing.clone();
-            let range = start..segment.size.min(start + step);
+            let range = start..segment.size.min(start + step_bytes);
             let (bytes, chunk_sizes) = match &feed {
                 Some(feed) => {
                     let plain = feed(range).await?;
-                    aside(move || Ok(packing.apply(plain, chunk_bytes))).await?
+                    run_blocking(move || Ok(packing.apply(plain, chunk_bytes))).await?
                 }
-                None => aside(move || packing.read(&*log, range, chunk_bytes)).await?,
+                None => run_blocking(move || packing.read(&*log, range, chunk_bytes)).await?,
             };
             sizes.extend(chunk_sizes);
             // Wait until the limit on the upload rate allows these bytes.

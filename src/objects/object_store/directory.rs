@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::backend::{Attempt, Backend, Found, MultipartUpload, Object, Page};
 use super::receipt::Receipt;
-use super::{Error, aside};
+use super::{Error, run_blocking};
 use vltava_protocol::types::Uuid;
 
 const UNFINISHED: &str = ".part";
@@ -36,7 +36,7 @@ impl Directory {
         work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Attempt<'static, T> {
         let path = key_path(&self.root, key);
-        Box::pin(async move { Ok(aside(move || work(&path?)).await?) })
+        Box::pin(async move { Ok(run_blocking(move || work(&path?)).await?) })
     }
 }
 
@@ -164,8 +164,8 @@ fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
 /// Deletes the files of `keys`, the temporary files of their unfinished uploads, and the folders
 /// that become empty. Returns the keys that could not be deleted.
 fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
-    let mut left = Vec::new();
-    let mut gone = BTreeSet::new();
+    let mut failed = Vec::new();
+    let mut deleted = BTreeSet::new();
     for key in keys {
         let removed = key_path(root, &key).and_then(|path| match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(store_error(error)),
@@ -173,27 +173,32 @@ fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
         });
         match removed {
             Ok(path) => {
-                gone.insert(path);
+                deleted.insert(path);
             }
-            Err(error) => left.push((key, error)),
+            Err(error) => failed.push((key, error)),
         }
     }
 
     // The objects are gone, so errors from here on only waste space.
-    for folder in gone.iter().map(|path| parent_folder(path)).collect::<BTreeSet<_>>() {
-        for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+    for folder in deleted.iter().map(|path| parent_folder(path)).collect::<BTreeSet<_>>() {
+        let readable_entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        for path in readable_entries.map(|entry| entry.path()) {
             // An unfinished upload is called `KEY.ID.part`, so its key is two extensions shorter.
             let is_unfinished = path.to_string_lossy().ends_with(UNFINISHED);
-            if is_unfinished && gone.contains(&path.with_extension("").with_extension("")) {
+            if is_unfinished && deleted.contains(&path.with_extension("").with_extension("")) {
                 let _ = fs::remove_file(path);
             }
         }
 
-        // Remove the folder and those above it, up to the first that is not empty.
-        let inside = folder.ancestors().take_while(|folder| *folder != root);
-        let _ = inside.filter(|folder| folder.starts_with(root)).try_for_each(fs::remove_dir);
+        // Remove the folder and those above it, below the root. `remove_dir` fails at the first one
+        // that is not empty.
+        for ancestor in folder.ancestors().take_while(|ancestor| *ancestor != root) {
+            if ancestor.starts_with(root) && fs::remove_dir(ancestor).is_err() {
+                break;
+            }
+        }
     }
-    left
+    failed
 }
 
 impl Backend for Directory {

@@ -149,11 +149,11 @@ impl Memory {
     /// response.
     ///
     /// "Forgetful" stands for a proxy that answers with status 200 in the store's place, so that
-    /// `work` is not done. `misread` is the result that a real client would take such an answer
-    /// for, or `None` if it would notice.
+    /// `work` is not done. `mistaken_result` is the result that a real client would take such an
+    /// answer for, or `None` if it would notice.
     fn attempt_or<'a, T: Send + 'a>(
         &'a self,
-        misread: Option<T>,
+        mistaken_result: Option<T>,
         work: impl FnOnce(&mut Content) -> Result<T, Error> + Send + 'a,
     ) -> Attempt<'a, T> {
         Box::pin(async move {
@@ -174,7 +174,7 @@ impl Memory {
             }
             let forgetful = usize::from(faults.forgetful_percent);
             if forgetful > 0 && random.below(100) < forgetful {
-                return misread
+                return mistaken_result
                     .map_or_else(|| unavailable("the response is not from the store"), Ok);
             }
 

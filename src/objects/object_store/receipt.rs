@@ -10,7 +10,7 @@ use md5::{Digest as _, Md5};
 use ring::digest::{SHA256, digest};
 
 use super::backend::{Attempt, Backend, Failure, Found};
-use super::{Error, aside};
+use super::{Error, run_blocking};
 use vltava_protocol::encoding::hex;
 use vltava_runtime::faults;
 
@@ -107,7 +107,7 @@ pub(super) async fn hashing<T: Send + 'static>(
         return Ok(work(body));
     }
     let body = body.clone();
-    aside(move || Ok(work(&body))).await
+    run_blocking(move || Ok(work(&body))).await
 }
 
 /// One attempt to write an object, and to verify it.

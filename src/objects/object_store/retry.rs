@@ -82,17 +82,18 @@ impl Retrying {
             self.requests.fetch_add(1, Ordering::Relaxed);
             let attempt_deadline =
                 deadline.min(Instant::now() + retry_policy.attempt + transfer_time);
-            let Failure { error, pause } = match timeout_at(attempt_deadline, attempt()).await {
-                Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(failure)) => failure,
-                Err(_) => {
-                    Error::Unavailable("the request to the store timed out".to_owned()).into()
-                }
-            };
+            let Failure { error, pause: asked_pause } =
+                match timeout_at(attempt_deadline, attempt()).await {
+                    Ok(Ok(answer)) => return Ok(answer),
+                    Ok(Err(failure)) => failure,
+                    Err(_) => {
+                        Error::Unavailable("the request to the store timed out".to_owned()).into()
+                    }
+                };
 
             // The store may ask for a longer pause than the backoff.
-            let pause =
-                retry_policy.pause(tries).max(pause.unwrap_or_default().min(retry_policy.total));
+            let asked_pause = asked_pause.unwrap_or_default().min(retry_policy.total);
+            let pause = retry_policy.pause(tries).max(asked_pause);
             // A store that has never answered probably has a wrong address, and gets fewer
             // attempts.
             if !self.backend.has_answered() {

@@ -214,15 +214,17 @@ impl Store {
 
     /// Lists the objects and folders below `prefix`, page by page.
     ///
-    /// The store is sent the prefix `asked`. That is `prefix`, or `prefix` without its leading
+    /// The store is asked for `sent_prefix`. That is `prefix`, or `prefix` without its leading
     /// slashes for a store that drops them from all keys. The returned keys begin with `prefix` in
     /// either case.
-    async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
+    async fn list_as(&self, sent_prefix: &str, prefix: &str) -> Result<Page, Error> {
         let mut listing = Page::default();
         for _ in 0..PAGES_MAX {
-            let from = listing.next.take();
-            let mut page =
-                self.0.repeat(prefix, 0, &|| self.0.backend.list(asked, from.as_deref())).await?;
+            let page_token = listing.next.take();
+            let mut page = self
+                .0
+                .repeat(prefix, 0, &|| self.0.backend.list(sent_prefix, page_token.as_deref()))
+                .await?;
             for object in &mut page.objects {
                 restore_prefix(&mut object.key, prefix)?;
             }
@@ -236,7 +238,9 @@ impl Store {
                 return Ok(listing);
             }
             // A faulty store may repeat a page, or go on for ever.
-            if page.next == from || listing.objects.len() + listing.folders.len() > ENTRIES_MAX {
+            if page.next == page_token
+                || listing.objects.len() + listing.folders.len() > ENTRIES_MAX
+            {
                 break;
             }
             listing.next = page.next;
@@ -252,11 +256,11 @@ impl Store {
     /// Deletes objects, and returns those that are left, each with its error. A missing object
     /// counts as deleted.
     ///
-    /// The keys go in batches, and `repeat` retries each request while the store is unavailable. A
+    /// The keys go in batches, and each request is repeated while the store is unavailable. A
     /// successful request may still report single keys as failed because the store was busy. Those
     /// are tried again in later rounds.
     pub async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
-        let mut left = BTreeMap::new();
+        let mut undeleted = BTreeMap::new();
         for round in 1..=DELETION_ROUNDS {
             let mut rest = keys.as_slice();
             let mut to_retry = Vec::new();
@@ -267,8 +271,8 @@ impl Store {
                     // The store is unavailable, so give up: each further request would time out too.
                     Err(error @ Error::Unavailable(_)) => {
                         to_retry.extend_from_slice(rest);
-                        left.extend(to_retry.into_iter().map(|key| (key, error.clone())));
-                        return left;
+                        undeleted.extend(to_retry.into_iter().map(|key| (key, error.clone())));
+                        return undeleted;
                     }
                     // The store has refused this whole batch for good.
                     Err(error) => batch.iter().map(|key| (key.clone(), error.clone())).collect(),
@@ -277,7 +281,7 @@ impl Store {
                     if matches!(error, Error::Unavailable(_)) && round < DELETION_ROUNDS {
                         to_retry.push(key);
                     } else {
-                        left.insert(key, error);
+                        undeleted.insert(key, error);
                     }
                 }
                 rest = later;
@@ -289,7 +293,7 @@ impl Store {
             keys = to_retry;
             tokio::time::sleep(self.0.retry_policy.pause(round)).await;
         }
-        left
+        undeleted
     }
 }
 

@@ -15,7 +15,7 @@ pub struct Upload {
     key: String,
     part_bytes: usize,
     buffer: Vec<u8>,
-    begun: Option<MultipartUpload>,
+    multipart: Option<MultipartUpload>,
     /// The uploaded parts that the store's response did not verify, with their SHA-256. Read back at the end.
     unproven: Vec<(Range<u64>, Vec<u8>)>,
 }
@@ -25,7 +25,7 @@ impl Upload {
     pub fn new(store: &Store, key: &str, part_bytes: usize) -> Self {
         let store = store.clone();
         let key = key.to_owned();
-        Self { store, key, part_bytes, buffer: Vec::new(), begun: None, unproven: Vec::new() }
+        Self { store, key, part_bytes, buffer: Vec::new(), multipart: None, unproven: Vec::new() }
     }
 
     /// Appends bytes.
@@ -47,8 +47,8 @@ impl Upload {
     async fn send_part(&mut self, is_last: bool) -> Result<(), Error> {
         let store = &self.store.0;
         let key = self.key.as_str();
-        let begun = match &mut self.begun {
-            Some(begun) => begun,
+        let multipart = match &mut self.multipart {
+            Some(multipart) => multipart,
             none => {
                 let id = store.repeat(key, 0, &|| store.backend.begin(key)).await?;
                 none.insert(MultipartUpload {
@@ -61,9 +61,9 @@ impl Upload {
             }
         };
 
-        begun.is_ending = is_last;
+        multipart.is_ending = is_last;
         let body = Bytes::from(std::mem::take(&mut self.buffer));
-        let so_far = &*begun;
+        let so_far = &*multipart;
         let size = body.len() as u64;
         // `tag` is the store's receipt for the part, which is needed to complete the upload.
         let (tag, proof) =
@@ -72,11 +72,11 @@ impl Upload {
         // range and hash. They are read back and compared when the upload is complete.
         if proof == Proof::NeedsReading {
             let hash = receipt::hashing(&body, receipt::sha256).await?;
-            self.unproven.push((begun.size..begun.size + size, hash));
+            self.unproven.push((multipart.size..multipart.size + size, hash));
         }
 
-        begun.tags.push(tag);
-        begun.size += size;
+        multipart.tags.push(tag);
+        multipart.size += size;
         // Reuse the buffer for the upload's next part: its pages are already mapped.
         self.buffer = body.into();
         self.buffer.clear();
@@ -85,21 +85,21 @@ impl Upload {
 
     /// Completes the upload, and returns the object's size.
     pub async fn finish(mut self) -> Result<u64, Error> {
-        if self.begun.is_some() {
+        if self.multipart.is_some() {
             self.send_part(true).await?;
         }
-        let Some(begun) = &self.begun else {
+        let Some(multipart) = &self.multipart else {
             let body = Bytes::from(std::mem::take(&mut self.buffer));
             let size = body.len() as u64;
             return self.store.put(&self.key, body).await.map(|()| size);
         };
 
         let store = &self.store.0;
-        let size = begun.size;
+        let size = multipart.size;
         // A store may copy the parts to join them. That is faster than a transfer, so the timeout counts a fraction of
         // the size.
-        store.repeat(&self.key, size / 64, &|| complete(&*store.backend, begun)).await?;
-        self.begun = None;
+        store.repeat(&self.key, size / 64, &|| complete(&*store.backend, multipart)).await?;
+        self.multipart = None;
         for (range, hash) in &self.unproven {
             let attempt = || receipt::check_range(&*store.backend, &self.key, range, hash);
             store.repeat(&self.key, range.end - range.start, &attempt).await?;
@@ -111,11 +111,11 @@ impl Upload {
 /// One attempt to upload the next part of a multipart upload. Returns its ETag.
 fn part<'a>(
     backend: &'a dyn Backend,
-    begun: &'a MultipartUpload,
+    multipart: &'a MultipartUpload,
     body: &'a Bytes,
 ) -> Attempt<'a, (String, Proof)> {
     Box::pin(async move {
-        let receipt = backend.part(begun, body.clone()).await?;
+        let receipt = backend.part(multipart, body.clone()).await?;
         let proof = receipt.compare(body).await?;
         let tag = receipt
             .tag
@@ -125,12 +125,12 @@ fn part<'a>(
 }
 
 /// One attempt to complete the multipart upload, and to confirm the object.
-fn complete<'a>(backend: &'a dyn Backend, begun: &'a MultipartUpload) -> Attempt<'a, ()> {
+fn complete<'a>(backend: &'a dyn Backend, multipart: &'a MultipartUpload) -> Attempt<'a, ()> {
     Box::pin(async move {
-        match backend.complete(begun).await {
+        match backend.complete(multipart).await {
             // An earlier attempt may have ended the upload, and lost its answer.
             Ok(()) | Err(Failure { error: Error::NotFound(_), .. }) => {
-                receipt::check_size(backend, &begun.key, begun.size).await
+                receipt::check_size(backend, &multipart.key, multipart.size).await
             }
             Err(failure) => Err(failure),
         }
@@ -139,13 +139,14 @@ fn complete<'a>(backend: &'a dyn Backend, begun: &'a MultipartUpload) -> Attempt
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        let (Some(begun), Ok(runtime)) = (self.begun.take(), tokio::runtime::Handle::try_current())
+        let (Some(multipart), Ok(runtime)) =
+            (self.multipart.take(), tokio::runtime::Handle::try_current())
         else {
             return;
         };
         let store = self.store.0.clone();
         runtime.spawn(async move {
-            match store.repeat(&begun.key, 0, &|| store.backend.abort(&begun)).await {
+            match store.repeat(&multipart.key, 0, &|| store.backend.abort(&multipart)).await {
                 Ok(()) | Err(Error::NotFound(_)) => {}
                 Err(error) => {
                     tracing::warn!(

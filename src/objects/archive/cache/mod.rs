@@ -150,7 +150,7 @@ enum Place {
     Disk(Stored),
     Download(watch::Receiver<Outcome>),
     /// The entry is not cached, and too many downloads wait to start another.
-    Nowhere,
+    Overloaded,
 }
 
 #[derive(Default)]
@@ -170,7 +170,7 @@ struct State {
     /// The number of the latest download.
     numbers: u64,
     /// The disk has failed, and is not used until this time.
-    resting_until: Option<Millis>,
+    suspended_until: Option<Millis>,
     /// Whether the task that removes old entries is running.
     has_janitor: bool,
     counts: Statistics,
@@ -194,14 +194,14 @@ struct DownloadGuard {
     key: Key,
     number: u64,
     /// Whether the download has its permit, and so counts as running.
-    has_turn: bool,
+    is_running: bool,
 }
 
 impl Drop for DownloadGuard {
     fn drop(&mut self) {
         let mut state = self.cache.state.lock();
         state.end_download(&self.key, self.number);
-        if self.has_turn {
+        if self.is_running {
             state.counts.downloads_running -= 1;
         } else {
             state.counts.downloads_waiting -= 1;
@@ -262,8 +262,8 @@ impl Cache {
     /// among the running downloads. If it is in none of them, starts the download that `source`
     /// makes.
     ///
-    /// Never waits: the result only says where the entry will come from. That is `Nowhere` if too
-    /// many downloads are pending already, and completing the read then fails.
+    /// Never waits: the result only says where the entry will come from. That is `Overloaded` if
+    /// too many downloads are pending already, and completing the read then fails.
     pub(super) fn begin(
         self: &Arc<Self>,
         key: Key,
@@ -276,9 +276,9 @@ impl Cache {
 
         let mut new_download = None;
         // Look on the disk even if memory has the entry, because `get` marks its file as recently
-        // used. Memory has one LRU cache each for pieces, indexes and manifests, which `key.lru()`
-        // selects.
+        // used.
         let stored = state.files.get(&key, now).cloned();
+        // Memory has one LRU cache each for pieces, indexes and manifests.
         let place = if let Some(value) = state.memory[key.lru()].get(&key, now) {
             Place::Memory(value.clone())
         } else if let Some(stored) = stored {
@@ -292,13 +292,13 @@ impl Cache {
             new_download = Some((number, sender));
             Place::Download(outcome)
         } else {
-            Place::Nowhere
+            Place::Overloaded
         };
 
         if key.is_piece() {
             match place {
                 Place::Memory(_) | Place::Disk(_) => state.counts.hits += 1,
-                Place::Download(_) | Place::Nowhere => state.counts.misses += 1,
+                Place::Download(_) | Place::Overloaded => state.counts.misses += 1,
             }
         }
         drop(guard);
@@ -352,9 +352,9 @@ impl Cache {
                     None => reading = self.begin(key, range, source),
                 },
                 Place::Download(mut outcome) => {
-                    let ended =
                     // The channel holds `None` until the download ends. It closes if the task is
                     // dropped.
+                    let ended =
                         outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
                     match ended {
                         Some(result) => break result?,
@@ -363,7 +363,7 @@ impl Cache {
                         }
                     }
                 }
-                Place::Nowhere => {
+                Place::Overloaded => {
                     let why = "too many downloads are waiting for the store";
                     return Err(Error::Unavailable(why.to_owned()));
                 }
@@ -379,7 +379,7 @@ impl Cache {
     }
 
     /// Records that a reader has reached a piece, and returns whether it seems to read sequentially.
-    pub(super) fn arrive(&self, key: &Key, before: Option<&Key>) -> bool {
+    pub(super) fn note_reader_at(&self, key: &Key, before: Option<&Key>) -> bool {
         let mut state = self.state.lock();
         state.ahead.remove(key).is_some() || before.is_some_and(|before| state.has(before))
     }
@@ -395,13 +395,17 @@ impl Cache {
         }
 
         // Caps read-ahead at a third of the cache: more would evict data before its readers reach it.
-        // The disk does not count while it is suspended after a failure (`resting_until`).
-        let usable_disk_bytes =
-            if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
+        // The disk does not count while it is suspended after a failure.
+        let usable_disk_bytes = if self.disk.is_some() && state.suspended_until.is_none() {
+            self.limits.disk
+        } else {
+            0
+        };
         let room = self.limits.memory.max(usable_disk_bytes) / 3;
         let bytes = ENTRY_BYTES_MIN.max(end - start);
-        // `ahead` lists the pieces that were read ahead and that no reader has reached yet. Those
-        // older than `AHEAD_MS` stop counting against the cap.
+
+        // `ahead` lists the pieces that were read ahead and that no reader has reached yet. Drop
+        // those older than `AHEAD_MS`, and none for their size, so that they stop counting.
         state.ahead.shrink(u64::MAX, now - AHEAD_MS);
         if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
             return false;
@@ -434,9 +438,9 @@ impl Cache {
         download: Download,
     ) {
         // The guard unregisters the download however the task ends.
-        let mut running = DownloadGuard { cache: self.clone(), key, number, has_turn: false };
+        let mut guard = DownloadGuard { cache: self.clone(), key, number, is_running: false };
         self.worker.spawn(async move {
-            let cache = running.cache.clone();
+            let cache = guard.cache.clone();
             // A "lane" is a semaphore with one permit per MiB of memory for downloads. Pieces have
             // one, and manifests and indexes another, so that small downloads never wait for large
             // ones.
@@ -444,12 +448,12 @@ impl Cache {
             let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
             // The minimum bounds the number of concurrent downloads. The maximum lets a download
             // that exceeds the whole budget run at all.
-            let turn =
+            let permits =
                 cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));
-            let outcome = match timeout(TURN_MAX, turn).await {
-                Ok(_turn) => {
+            let outcome = match timeout(TURN_MAX, permits).await {
+                Ok(_permits) => {
                     // In the statistics, the download now counts as running instead of waiting.
-                    running.take_turn();
+                    guard.mark_running();
                     download.work.await
                 }
                 Err(_) => Err(Error::Unavailable(
@@ -458,7 +462,7 @@ impl Cache {
             };
 
             cache.finish(key, number, outcome.as_ref().ok());
-            drop(running);
+            drop(guard);
             // Wake the readers in a fixed order, so that a simulation can repeat a run.
             vltava_runtime::wake_order::in_order(|| sender.send_replace(Some(outcome)));
         });
@@ -537,10 +541,10 @@ impl Cache {
 }
 
 impl DownloadGuard {
-    fn take_turn(&mut self) {
+    fn mark_running(&mut self) {
         let counts = &mut self.cache.state.lock().counts;
         counts.downloads_waiting -= 1;
         counts.downloads_running += 1;
-        self.has_turn = true;
+        self.is_running = true;
     }
 }

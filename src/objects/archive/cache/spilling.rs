@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::disk::{Disk, Stored};
 use super::{Cache, ENTRY_BYTES_MIN, Key, State, Value};
-use crate::object_store::aside;
+use crate::object_store::run_blocking;
 use vltava_protocol::types::Millis;
 
 /// The most bytes that wait for the disk. Further downloads are not written.
@@ -48,7 +48,7 @@ impl Cache {
         self: Arc<Self>,
         work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let result = aside(move || match &self.disk {
+        let result = run_blocking(move || match &self.disk {
             Some(disk) => Ok(work(disk)),
             None => Ok(Err(io::ErrorKind::NotFound.into())),
         });
@@ -64,10 +64,10 @@ impl Cache {
         bytes: &Bytes,
     ) -> Option<Write> {
         self.disk.as_ref()?;
-        state.resting_until.take_if(|until| *until <= self.clock.monotonic());
+        state.suspended_until.take_if(|until| *until <= self.clock.monotonic());
         let weight = self.weight(bytes);
         let room = self.limits.disk.checked_sub(state.writing_bytes + weight)?;
-        if state.resting_until.is_some() || state.writing_bytes >= WRITING_BYTES_MAX {
+        if state.suspended_until.is_some() || state.writing_bytes >= WRITING_BYTES_MAX {
             return None;
         }
 
@@ -148,7 +148,7 @@ impl Cache {
     /// Stops using the disk cache for a while after `error`, and returns all its files for removal.
     fn suspend_disk(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
         state.counts.disk_errors += 1;
-        let was_resting = state.resting_until.replace(self.clock.monotonic() + REST_MS).is_some();
+        let was_resting = state.suspended_until.replace(self.clock.monotonic() + REST_MS).is_some();
         if !was_resting && let Some(disk) = &self.disk {
             tracing::warn!(
                 "the disk cache of remote records in {} failed: emptying it, and not using it for a minute: {error}",
@@ -173,7 +173,7 @@ impl Cache {
         let mut state = self.state.lock();
         let now = self.clock.monotonic();
         let since = now.saturating_sub(self.limits.retention_ms);
-        let has_disk = self.disk.is_some() && state.resting_until.is_none();
+        let has_disk = self.disk.is_some() && state.suspended_until.is_none();
         let pieces_since = if has_disk { since.max(now - IN_MEMORY_MS) } else { since };
 
         let values: Vec<_> = state
@@ -211,7 +211,7 @@ pub(super) async fn janitor(cache: Weak<Cache>) {
     loop {
         sleep(JANITOR_INTERVAL).await;
         let Some(cache) = cache.upgrade() else { return };
-        let uses_disk = cache.disk.is_some() && cache.state.lock().resting_until.is_none();
+        let uses_disk = cache.disk.is_some() && cache.state.lock().suspended_until.is_none();
         if uses_disk {
             cache.clone().check_disk().await;
         }

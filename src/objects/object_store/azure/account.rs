@@ -95,9 +95,8 @@ impl Account {
     ) -> Result<Self, String> {
         let [account, key, sas, endpoint] =
             [names.account, names.key, names.sas, names.endpoint].map(value);
-        if account
-            .as_ref()
-            .is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+        if let Some(name) = &account
+            && !name.bytes().all(|byte| byte.is_ascii_alphanumeric())
         {
             return Err(format!("{} must have only letters and digits", names.account));
         }

@@ -164,7 +164,8 @@ impl Link {
                 return Err(self.server.foreign(&response).into());
             }
 
-            // The address is right, then. A store that has never answered gets fewer retries.
+            // Note that the store has answered. One that never has gets fewer retries, because its
+            // address is probably wrong.
             self.server.note_answer();
             let refusal = self.refusal(&response, token.as_deref());
             if answer::is_busy(&response) {

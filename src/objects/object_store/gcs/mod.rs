@@ -163,7 +163,8 @@ impl Gcs {
                     .await?;
             // Note that the store has answered: one that never has gets fewer retries. A web page
             // does not count, because it comes from a proxy.
-            if !response.body.trim_ascii_start().starts_with(b"<") {
+            let is_web_page = response.body.trim_ascii_start().starts_with(b"<");
+            if !is_web_page {
                 self.server.note_answer();
             }
 

@@ -56,8 +56,7 @@ impl Gcs {
         upload: &MultipartUpload,
         body: Bytes,
     ) -> Result<Receipt, Failure> {
-        // A `Summary` is a size and a CRC-32C: `before` of all earlier chunks, and `after` with
-        // this one.
+        // Work out the size and the CRC-32C of the upload `before` and `after` this chunk.
         let before = uploaded(upload);
         let chunk = summary(&body).await?;
         let crc = crc_fast::checksum_combine(

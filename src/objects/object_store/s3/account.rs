@@ -87,17 +87,18 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
 ///
 /// Settings may be nested: an indented line below `s3 =` gets the key `s3.KEY`.
 fn add_section(profile: &mut Profile, text: &str, name: &str) {
-    let mut is_inside = false;
+    let mut is_in_section = false;
     // The key without a value below which the current lines are nested, if any.
     let mut parent_key = None;
     for line in text.lines() {
-        let bare = line.trim();
-        if let Some((section, _)) = bare.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_inside = section.strip_prefix("profile ").unwrap_or(section).trim() == name;
+        let trimmed = line.trim();
+        if let Some((section, _)) = trimmed.strip_prefix('[').and_then(|rest| rest.split_once(']'))
+        {
+            is_in_section = section.strip_prefix("profile ").unwrap_or(section).trim() == name;
             parent_key = None;
-        } else if is_inside
-            && !bare.starts_with(['#', ';'])
-            && let Some((key, value)) = bare.split_once('=')
+        } else if is_in_section
+            && !trimmed.starts_with(['#', ';'])
+            && let Some((key, value)) = trimmed.split_once('=')
         {
             let key = key.trim().to_ascii_lowercase();
             let value = value.trim().to_owned();

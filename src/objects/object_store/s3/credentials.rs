@@ -11,7 +11,7 @@ use super::account::{Account, Variables};
 use super::machine_role::MachineRole;
 use super::web_identity::Role;
 use crate::object_store::tokens::{Cache, Issued, Issuer, Named};
-use crate::object_store::{Error, aside};
+use crate::object_store::{Error, run_blocking};
 use vltava_config::parse_properties;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
@@ -138,7 +138,8 @@ async fn renew(
     issuer: Arc<Issuer>,
 ) -> Result<Issued<Keys>, Error> {
     // The files were in order at the start, so another program may just be writing them.
-    match aside(move || source.read(&variables, &region).map_err(Error::Unavailable)).await? {
+    match run_blocking(move || source.read(&variables, &region).map_err(Error::Unavailable)).await?
+    {
         Given::Keys(keys) => Ok(Issued::local(keys)),
         Given::Role(role) => role.assume(&issuer).await,
         Given::MachineRole(role) => role.keys(&issuer).await,
@@ -159,8 +160,8 @@ impl Source {
             Self::First(chain) => chain,
         };
 
-        // `account` has AWS's environment variables and the profile in `~/.aws`.
         let settings_have_keys = false;
+        // `account` has AWS's environment variables and the profile in `~/.aws`.
         let account = Account::read(variables, settings_have_keys)?;
         let address = address.as_ref();
         // A profile with `role_arn` asks for another identity than the machine's, so do not fall

@@ -25,7 +25,7 @@ use super::signature::{Unsigned, signed};
 use crate::object_store::backend::Failure;
 use crate::object_store::http::{self, ANSWER_MAX, Headers, encoded, query};
 use crate::object_store::receipt::HASHED_HERE_MAX;
-use crate::object_store::{Error, aside};
+use crate::object_store::{Error, run_blocking};
 use vltava_network::http::{Endpoint, Response, Url};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
@@ -129,14 +129,14 @@ impl Address {
     /// to read the file with the CA certificates.
     fn route(&self, region: &str) -> Result<Route, String> {
         let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
-        let wrong = || {
+        let invalid_address = || {
             if address.contains('@') {
                 "the store's address must not have a user or a password".to_owned()
             } else {
                 format!("{address} is not a valid address: use http(s)://HOST[:PORT]")
             }
         };
-        let mut url = Url::parse(&address).ok_or_else(wrong)?;
+        let mut url = Url::parse(&address).ok_or_else(invalid_address)?;
         let bucket = &self.bucket;
         if bucket.ends_with("--x-s3") && url.host().contains(".amazonaws.") {
             return Err(format!(
@@ -152,7 +152,7 @@ impl Address {
         // The bucket goes either into the host name (virtual-hosted style) or into the path.
         if self.is_virtual && fits_into_host(bucket, &url) {
             let origin = url.origin().replacen("://", &format!("://{bucket}."), 1);
-            url = Url::parse(&origin).ok_or_else(wrong)?;
+            url = Url::parse(&origin).ok_or_else(invalid_address)?;
         } else {
             path = format!("{path}/{}", encoded(bucket));
         }
@@ -292,13 +292,15 @@ impl Link {
             // Find a correction. An answer that suggests none, a success included, is returned.
             if let Some(moved) = region(&answer).filter(|region| *region != route.region) {
                 let address = self.address.clone();
-                let route = aside(move || address.route(&moved).map_err(Error::Refused)).await?;
+                let route =
+                    run_blocking(move || address.route(&moved).map_err(Error::Refused)).await?;
                 *self.route.lock() = Arc::new(route);
             } else if let Some(time) = store_time(&answer) {
                 self.adopt_store_time(time);
             } else if has_code(&answer, &STALE_KEYS) {
+                let new_keys = self.credentials.replace(&keys).await?;
                 // The same keys would only be refused again.
-                if self.credentials.replace(&keys).await? == keys {
+                if new_keys == keys {
                     return Ok(answer);
                 }
             } else if call.method == "PUT" && matches!(answer.status, 400 | 501) && !needs_md5 {
@@ -351,8 +353,8 @@ impl Link {
         call: &Call<'_>,
         needs_md5: bool,
     ) -> Result<Response, Error> {
-        let (body, checksum) = call.body.clone().unzip();
-        let checksum = match checksum {
+        let (body, asked_checksum) = call.body.clone().unzip();
+        let checksum = match asked_checksum {
             Some(_) if needs_md5 && call.method == "PUT" => Checksum::Md5,
             checksum => checksum.unwrap_or(Checksum::None),
         };
@@ -361,7 +363,7 @@ impl Link {
         let (hash, checksum_header) = if content.len() <= HASHED_HERE_MAX {
             checksums(&content, checksum)
         } else {
-            aside(move || Ok(checksums(&content, checksum))).await?
+            run_blocking(move || Ok(checksums(&content, checksum))).await?
         };
 
         let url = &route.endpoint.url;

@@ -115,21 +115,18 @@ async fn ask_instance(server: &Server) -> Asked<Vec<u8>> {
     let base = server.path().trim_end_matches('/');
     let path = format!("{base}/latest/api/token");
     let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
-    let session = server.ask("PUT", &path, &lifetime, Some(String::new()), &[]).await.map_err(
-        |error| match error {
-            // No answer at all. The usual cause is that the response to this PUT may cross only one
-            // hop.
-            (Setback::Away, why) => (
-                Setback::Away,
-                format!(
-                    "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
-                ),
-            ),
-            other => other,
-        },
-    )?;
+    let answer = match server.ask("PUT", &path, &lifetime, Some(String::new()), &[]).await {
+        // The usual cause is that the response to this PUT may cross only one network hop.
+        Err((Setback::Unreachable, why)) => {
+            let why = format!(
+                "{why}. In a container, the instance's hop limit for metadata must be 2 or more"
+            );
+            return Err((Setback::Unreachable, why));
+        }
+        answer => answer?,
+    };
     let session =
-        first_word(session).ok_or_else(|| server.unavailable("its answer has no session token"))?;
+        first_word(answer).ok_or_else(|| server.unavailable("its answer has no session token"))?;
 
     let headers = [("X-aws-ec2-metadata-token", session.as_str())];
     let secrets = [session.as_str()];

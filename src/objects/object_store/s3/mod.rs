@@ -126,10 +126,12 @@ impl S3 {
         }
 
         let answer = self.link.successful(answer)?;
-        let left = answer::undeleted(&String::from_utf8_lossy(&answer.body))?;
+        let undeleted = answer::undeleted(&String::from_utf8_lossy(&answer.body))?;
         Ok(keys
             .iter()
-            .filter_map(|key| Some((key.clone(), left.get(&self.link.whole_key(key))?.clone())))
+            .filter_map(|key| {
+                Some((key.clone(), undeleted.get(&self.link.whole_key(key))?.clone()))
+            })
             .collect())
     }
 }

@@ -40,9 +40,9 @@ impl Identity {
         setting: &dyn Fn(&str) -> Option<String>,
         hosts: Option<Vec<String>>,
     ) -> Result<Login, String> {
-        if !setting("security.protocol")
-            .is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("SASL_SSL"))
-        {
+        let is_sasl_ssl = setting("security.protocol")
+            .is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("SASL_SSL"));
+        if !is_sasl_ssl {
             return Err("A login by IAM needs security.protocol=SASL_SSL.".to_owned());
         }
 
@@ -51,7 +51,8 @@ impl Identity {
             .map(module_options)
             .transpose()?
             .unwrap_or_default();
-        let profile = if hosts.is_none() { options.remove("awsProfileName") } else { None };
+        let is_tool = hosts.is_none();
+        let profile = if is_tool { options.remove("awsProfileName") } else { None };
         // Refuse any other option, since to ignore it could change who logs in.
         if let Some(option) =
             options.keys().find(|option| !IGNORED_OPTIONS.contains(&option.as_str()))
@@ -63,10 +64,10 @@ impl Identity {
 
         // The places in which to look for credentials. A broker and a tool search in different
         // orders.
-        let origins = match (&hosts, &profile) {
-            (Some(_), _) => Origin::FOR_NODES,
-            (None, Some(_)) => &[Origin::Profile],
-            (None, None) => Origin::FOR_TOOLS,
+        let origins = match &profile {
+            Some(_) => &[Origin::Profile],
+            None if is_tool => Origin::FOR_TOOLS,
+            None => Origin::FOR_NODES,
         };
         let variables: Variables = Arc::new(move |name| match &profile {
             Some(profile) if name == "AWS_PROFILE" => Some(profile.clone()),

@@ -39,18 +39,18 @@ pub(super) fn signed_for(
 ) -> Headers {
     let Unsigned { method, path, query, mut headers, hash } = request;
     let time = stamp(now);
-    let content = hex(hash);
-    headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
+    let body_hash = hex(hash);
+    headers.extend([("x-amz-content-sha256", body_hash.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
 
     // The "canonical request" is the text that is signed.
-    let mut lines = String::new();
+    let mut header_lines = String::new();
     for (name, value) in &headers {
-        writeln!(lines, "{name}:{value}").expect("writing to a String cannot fail");
+        writeln!(header_lines, "{name}:{value}").expect("writing to a String cannot fail");
     }
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-    let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
+    let canonical = format!("{method}\n{path}\n{query}\n{header_lines}\n{names}\n{body_hash}");
 
     // The time has the form `YYYYMMDDTHHMMSSZ`.
     let date = &time[..8];

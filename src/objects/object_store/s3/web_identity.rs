@@ -31,7 +31,7 @@ impl Role {
     pub(super) fn read(account: &Account, region: &str) -> Result<Option<Self>, String> {
         let file = account.setting(&["AWS_WEB_IDENTITY_TOKEN_FILE"], "web_identity_token_file");
         let Some(file) = file else { return Ok(None) };
-        let name = account
+        let role_arn = account
             .setting(&["AWS_ROLE_ARN"], "role_arn")
             .ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
         let bytes =
@@ -49,7 +49,7 @@ impl Role {
             .ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
         let authorities = account.setting(&["AWS_CA_BUNDLE"], "ca_bundle");
         Ok(Some(Self {
-            name,
+            name: role_arn,
             session: session.unwrap_or_else(|| "vltava".to_owned()),
             token: token.trim().to_owned(),
             service: Box::new(endpoint(url, authorities.as_deref())?),
@@ -65,7 +65,7 @@ impl Role {
     /// Trades the token for access keys, by the request AssumeRoleWithWebIdentity of AWS's Security
     /// Token Service. A failure comes with its kind, which tells whether another attempt may help:
     ///
-    /// - `Away`: the service itself has not answered.
+    /// - `Unreachable`: the service itself has not answered.
     /// - `Busy`: the service asks to try again later.
     /// - `Doubtful`: a refusal that the service also gives when it has trouble itself.
     /// - `Refused`: the service rejects the token or the role.
@@ -94,7 +94,7 @@ impl Role {
             .service
             .call(&message, TIMES)
             .await
-            .map_err(|why| (Setback::Away, format!("{about}: {why}")))?;
+            .map_err(|why| (Setback::Unreachable, format!("{about}: {why}")))?;
 
         let text = String::from_utf8_lossy(&answer.body);
         let part = |name| xml::text(&text, name).map(|part| part.trim().to_owned());
@@ -111,7 +111,7 @@ impl Role {
                 // AWS also answers this if it could not fetch the keys of the token's issuer.
                 "InvalidIdentityToken" => Setback::Doubtful,
                 // A success without keys does not come from the service itself.
-                _ if answer.status == 200 => Setback::Away,
+                _ if answer.status == 200 => Setback::Unreachable,
                 _ => Setback::Refused,
             };
             return Err((setback, format!("{about}: {why}")));

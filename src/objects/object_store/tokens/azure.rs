@@ -37,7 +37,7 @@ impl Choice {
         [&self.token_file, &self.secret, &self.assertion_file, &self.managed]
     }
 
-    fn is_made(&self) -> bool {
+    fn names_a_source(&self) -> bool {
         self.all().iter().any(|value| value.is_some())
     }
 
@@ -54,7 +54,7 @@ impl Choice {
             assertion_file: variable("AZURE_FEDERATED_TOKEN_FILE"),
             managed: None,
         };
-        if choice.is_made() {
+        if choice.names_a_source() {
             return Ok(choice);
         }
 
@@ -124,7 +124,7 @@ impl AzureIdentity {
     /// Whether any of the settings is set.
     pub(crate) fn is_set(&self) -> bool {
         let others = [&self.tenant, &self.client, &self.authority];
-        self.choice.is_made() || others.iter().any(|value| value.is_some())
+        self.choice.names_a_source() || others.iter().any(|value| value.is_some())
     }
 
     /// Chooses the source of tokens: by the settings if they name one, otherwise by the variables.
@@ -138,15 +138,15 @@ impl AzureIdentity {
     /// 4. The machine's managed identity.
     pub(super) fn source(&self, variables: &Variables) -> Result<Source, String> {
         let variable = |name| Named::variable(variables, name);
-        let choice = if self.choice.is_made() {
+        let choice = if self.choice.names_a_source() {
             self.choice.clone()
         } else {
             Choice::from_environment(variables)?
         };
         let client = self.client.clone().or_else(|| variable("AZURE_CLIENT_ID"));
 
-        // The cases 1 and 4 return at once. An application also needs its client id and tenant,
-        // below.
+        // A token file and a managed identity return at once. An application also needs its client
+        // id and tenant, below.
         let proof = match choice {
             Choice { token_file: Some(file), .. } => {
                 read_token(&file)?;
@@ -160,8 +160,8 @@ impl AzureIdentity {
             Choice { managed: Some(address), .. } => {
                 // The secret in `IDENTITY_HEADER` belongs to the address in `IDENTITY_ENDPOINT`. It
                 // must not be sent to an address from the settings.
-                let header =
-                    if self.choice.managed.is_none() { variable("IDENTITY_HEADER") } else { None };
+                let is_from_settings = self.choice.managed.is_some();
+                let header = if is_from_settings { None } else { variable("IDENTITY_HEADER") };
                 let advice = "Check that the machine has a managed identity. If it has several, name one in \
                               storage.azure.client.id or AZURE_CLIENT_ID";
                 // The metadata service answers 404 or 410 while it is being updated, so retry

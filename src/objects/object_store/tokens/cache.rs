@@ -52,7 +52,7 @@ pub(crate) struct Cache<T> {
     fetch: Box<dyn Fn() -> Fetching<T> + Send + Sync>,
     state: Arc<Mutex<State<T>>>,
     /// Held during a renewal.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    renewal_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct State<T> {
@@ -77,7 +77,7 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         let current = first.map(Arc::new).ok_or_else(not_renewed);
         let state = Arc::new(Mutex::new(State { current, renewal: Instant::now(), expiry: None }));
         let fetch = Box::new(move || -> Fetching<T> { Box::pin(fetch()) });
-        Self { fetch, state, turn: Arc::default() }
+        Self { fetch, state, renewal_lock: Arc::default() }
     }
 
     /// Returns the credential for a request, and starts a renewal if one is due. It waits for the
@@ -98,14 +98,14 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
             (state.current.is_ok() && !has_expired, state.expiry.is_none())
         };
 
-        // `turn` is the lock that a renewal holds, so that only one runs at a time. With a valid
-        // credential, do not wait for a renewal that another request has begun.
-        let turn = if is_valid {
-            self.turn.clone().try_lock_owned().ok()
+        // Only one renewal runs at a time. With a valid credential, do not wait for a renewal that
+        // another request has begun.
+        let guard = if is_valid {
+            self.renewal_lock.clone().try_lock_owned().ok()
         } else {
-            Some(self.turn.clone().lock_owned().await)
+            Some(self.renewal_lock.clone().lock_owned().await)
         };
-        let renewal = turn.and_then(|turn| self.renew_if_due(turn));
+        let renewal = guard.and_then(|guard| self.renew_if_due(guard));
         // Wait if there is nothing valid to use. Also wait for a file: it is read quickly, and
         // nothing tells whether its old content has long expired.
         if let Some(renewal) = renewal
@@ -129,9 +129,9 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         self.get().await
     }
 
-    /// Starts a renewal, which holds `turn` until it ends. Returns `None` if another request has
+    /// Starts a renewal, which holds `guard` until it ends. Returns `None` if another request has
     /// renewed meanwhile.
-    fn renew_if_due(&self, turn: OwnedMutexGuard<()>) -> Option<JoinHandle<()>> {
+    fn renew_if_due(&self, guard: OwnedMutexGuard<()>) -> Option<JoinHandle<()>> {
         if Instant::now() < self.state.lock().renewal {
             return None;
         }
@@ -140,7 +140,7 @@ impl<T: PartialEq + Send + Sync + 'static> Cache<T> {
         Some(tokio::spawn(async move {
             let outcome = fetching.await;
             state.lock().record(outcome, Instant::now());
-            drop(turn);
+            drop(guard);
         }))
     }
 }

@@ -157,22 +157,22 @@ impl Source {
             }
         };
 
-        // Read the credentials anew, since their file may have been replaced. They hold either a
-        // ready token, or what is needed to request one (a "grant"). With `impersonation`, that
-        // token is then exchanged for one of a service account. `credential` is a hash, by which
-        // `issuer` recognizes credentials that were refused lately.
+        // Read the credentials anew, since their file may have been replaced.
         let Plan { first, impersonation, credential } = reread(move || credentials.plan()).await?;
+        // They hold either a ready token, or an OAuth grant by which to request one.
         let grant = match first {
             First::Token(token) => return Ok(Issued::local(token)),
             First::Grant(grant) => grant,
         };
         let requests = async {
             let issued = grant.send().await?;
+            // To impersonate a service account, exchange the token for one of that account.
             match impersonation {
                 Some(impersonation) => impersonation.send(issued.value()).await,
                 None => Ok(issued),
             }
         };
+        // `issuer` sends nothing if the credentials with this fingerprint were refused lately.
         issuer.ask(credential, requests).await
     }
 }
@@ -244,18 +244,17 @@ impl Plan {
             return Ok(Self { first: First::Token(token), impersonation: None, credential });
         }
 
-        // With impersonation, `address` is the URL at which the identity's token is exchanged for a
-        // service account's.
-        let url = "service_account_impersonation_url";
-        let (identity, address) = match needed(json, "type")? {
+        // With impersonation, the identity's token is exchanged at a URL for a service account's.
+        let url_field = "service_account_impersonation_url";
+        let (identity, impersonation_url) = match needed(json, "type")? {
             "impersonated_service_account" => {
-                (&json["source_credentials"], Some(needed(json, url)?))
+                (&json["source_credentials"], Some(needed(json, url_field)?))
             }
-            _ => (json, field(json, url)),
+            _ => (json, field(json, url_field)),
         };
         // A token that is to be exchanged needs the scope for that exchange, and not that for
         // storage.
-        let scope = if address.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
+        let scope = if impersonation_url.is_some() { PLATFORM_SCOPE } else { STORAGE_SCOPE };
         let grant = match needed(identity, "type")? {
             "service_account" => Grant::for_service_account(identity, scope)?,
             "authorized_user" => Grant::for_user(identity)?,
@@ -271,7 +270,9 @@ impl Plan {
 
         let advice = "Check that the identity has the role Workload Identity User or Service Account Token Creator \
                       for the service account";
-        let server = address.map(|address| Server::for_logins(&Named::new(url, address), advice));
+        let server = impersonation_url.map(|impersonation_url| {
+            Server::for_logins(&Named::new(url_field, impersonation_url), advice)
+        });
         let lifetime_s = json["service_account_impersonation"]["token_lifetime_seconds"].as_u64();
         let impersonation = server.transpose()?.map(|server| Impersonation {
             server,

@@ -7,7 +7,7 @@ use std::io::Read as _;
 
 use serde_json::Value;
 
-use crate::object_store::{Error, Variables, aside};
+use crate::object_store::{Error, Variables, run_blocking};
 use vltava_protocol::encoding;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -85,7 +85,7 @@ impl Named {
 pub(super) async fn reread<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, Error> {
-    aside(move || read().map_err(Error::Unavailable)).await
+    run_blocking(move || read().map_err(Error::Unavailable)).await
 }
 
 /// Fails if more than one of these settings is set.

@@ -14,7 +14,7 @@ const DOUBTS_MAX: u32 = 5;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setback {
     /// The service itself did not answer, so its address may be wrong.
-    Away,
+    Unreachable,
     /// The service answered, and asks to try again later.
     Busy,
     /// A refusal that the service also gives when it has trouble itself.
@@ -51,8 +51,6 @@ impl Issuer {
 
         let outcome = requests.await;
         // A `Doubtful` failure is a refusal that the service also gives when it has trouble itself.
-        // It counts as temporary until there have been `DOUBTS_MAX` of them without a success
-        // between.
         let is_busy = matches!(outcome, Err((Setback::Busy | Setback::Doubtful, _)));
         self.is_busy.store(is_busy, Ordering::Relaxed);
 
@@ -63,6 +61,7 @@ impl Issuer {
                 Ok(issued)
             }
             Err((setback, why)) => {
+                // Doubtful failures are temporary until `DOUBTS_MAX` have come without a success.
                 let is_temporary = self.record_setback(setback);
                 if is_temporary {
                     dependency.unavailable(&why);
@@ -78,7 +77,7 @@ impl Issuer {
     /// Counts a failure, and returns whether it is to be treated as temporary.
     fn record_setback(&self, setback: Setback) -> bool {
         match setback {
-            Setback::Away | Setback::Busy => true,
+            Setback::Unreachable | Setback::Busy => true,
             Setback::Doubtful => self.doubts.fetch_add(1, Ordering::Relaxed) + 1 < DOUBTS_MAX,
             Setback::Refused => false,
         }

@@ -32,7 +32,7 @@ pub(crate) struct Server {
     /// The remedy when it refuses a request.
     advice: &'static str,
     /// The statuses that mean "try again" for this server, besides the usual ones.
-    busy: &'static [u16],
+    busy_statuses: &'static [u16],
 }
 
 impl Server {
@@ -63,11 +63,16 @@ impl Server {
         let url = Url::parse(address.value()).ok_or_else(|| {
             format!("{name} must be http(s)://HOST[:PORT][/PATH], without a user or a password")
         })?;
-        Ok(Self { endpoint: Endpoint::new(url, &BTreeMap::new())?, name, advice, busy: &[] })
+        Ok(Self {
+            endpoint: Endpoint::new(url, &BTreeMap::new())?,
+            name,
+            advice,
+            busy_statuses: &[],
+        })
     }
 
-    pub(super) fn busy_with(self, busy: &'static [u16]) -> Self {
-        Self { busy, ..self }
+    pub(super) fn busy_with(self, busy_statuses: &'static [u16]) -> Self {
+        Self { busy_statuses, ..self }
     }
 
     /// The path of the address, with its query.
@@ -106,10 +111,10 @@ impl Server {
         let comma = if why.is_empty() { "" } else { ", " };
         let why = format!("it answers {}{comma}{why}", answer.status);
 
-        // `self.busy` has further statuses by which this particular server says that it is busy.
-        // `temporarily_unavailable` is OAuth's error code for that.
-        let is_busy =
-            matches!(answer.status, 408 | 429 | 500..) || self.busy.contains(&answer.status);
+        // Some servers have further statuses that mean busy. `temporarily_unavailable` is OAuth's
+        // error code for that.
+        let is_busy = matches!(answer.status, 408 | 429 | 500..)
+            || self.busy_statuses.contains(&answer.status);
         if is_busy || why.contains("temporarily_unavailable") {
             Err((Setback::Busy, self.about(&why)))
         } else {
@@ -132,7 +137,7 @@ impl Server {
     }
 
     pub(crate) fn unavailable(&self, why: &str) -> (Setback, String) {
-        (Setback::Away, self.about(why))
+        (Setback::Unreachable, self.about(why))
     }
 
     /// Prefixes `why` with the server's address. Omits the path, which is a secret in the case of a
