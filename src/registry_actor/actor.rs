@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::effort::work_out;
+use crate::effort::evaluate;
 use crate::reader;
 use crate::topic::{self, Place};
 use crate::writer::{Step, Writer};
@@ -48,12 +48,9 @@ pub async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission
     }
 
     let reading = async {
-        let is_wanted = store
-            .catch_up_requests
-            .subscribe()
-            .wait_for(|catch_up_requests| *catch_up_requests > 0)
-            .await
-            .is_ok();
+        // Wait for the first request to catch up, which shows that somebody uses the registry.
+        let is_wanted =
+            store.catch_up_requests.subscribe().wait_for(|count| *count > 0).await.is_ok();
         if is_wanted && admission.wait_for(|state| *state == Admission::Serve).await.is_ok() {
             tokio::join!(reader::follow(&context), reader::serve_catch_up_requests(&context));
         }
@@ -122,13 +119,12 @@ impl Changes {
             let attempt = timeout_at(deadline, self.attempt(call, may_forward))
                 .await
                 .unwrap_or_else(|_| Err(Failure::uncertain(ErrorCode::RequestTimedOut)));
-            // `end` is the offset after the change's records.
             let failure = match attempt {
-                Ok((answer, end)) => {
+                Ok((answer, end_offset)) => {
                     let topic = Place::find(&self.context).map(|place| place.id.topic_id);
                     // The change is committed, even if this broker is too slow to read it back.
-                    let _ = timeout(CATCH_UP_MAX, store.reach(topic, end)).await;
-                    return Ok((answer, end));
+                    let _ = timeout(CATCH_UP_MAX, store.reach(topic, end_offset)).await;
+                    return Ok((answer, end_offset));
                 }
                 Err(failure) => failure,
             };
@@ -136,7 +132,7 @@ impl Changes {
             // A failure is uncertain if the change may have been written all the same.
             was_uncertain |= failure.is_uncertain;
             let may_retry = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
-            // Give up early if the deadline leaves too little time for the pause and another
+            // Also give up if the deadline leaves too little time for the pause and another
             // attempt.
             if !may_forward || !may_retry || Instant::now() + 2 * backoff.delay() >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
@@ -156,12 +152,16 @@ impl Changes {
         }
 
         if may_forward && Place::find(context).is_none() {
-            // Only a change that will be written creates the schemas topic: a restore from backup needs
-            // the name free. So evaluate it against an empty registry first. If it writes nothing, there
-            // is no offset to wait for, and 0 stands for that.
-            match work_out(call, context, Arc::default()).await {
-                Ok(outcome) if outcome.records.is_empty() => return Ok((outcome.answer, 0)),
-                Err(answer) => return Ok((answer, 0)),
+            // The schemas topic does not exist. Create it only for a change that writes records,
+            // because a restore from a backup needs the name free.
+            let empty_registry = Arc::default();
+            // A change that writes nothing has no offset to wait for.
+            let end_offset = 0;
+            match evaluate(call, context, empty_registry).await {
+                Ok(outcome) if outcome.records.is_empty() => {
+                    return Ok((outcome.answer, end_offset));
+                }
+                Err(answer) => return Ok((answer, end_offset)),
                 Ok(_) => topic::create(context).await?,
             }
         }
@@ -205,7 +205,7 @@ impl Changes {
                 Step::Done(answer, end) => return Ok((answer, end)),
                 Step::Heavy(loaded) => loaded,
             };
-            decided = match work_out(call, context, loaded.clone()).await {
+            decided = match evaluate(call, context, loaded.clone()).await {
                 Ok(outcome) => Some((loaded, outcome)),
                 Err(answer) => return Ok((answer, loaded.next)),
             };

@@ -74,7 +74,7 @@ impl<'a> Asker<'a> {
 /// that the agent gives no decision.
 pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, Answer> {
     let Some(asker) = Asker::new(context, &call.caller, CLIENT_ID) else { return Ok(false) };
-    let lacking: Vec<_> = {
+    let undecided_keys: Vec<_> = {
         let verdicts = call.verdicts.lock();
         verdicts
             .iter()
@@ -83,7 +83,7 @@ pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, 
             .collect()
     };
 
-    for batch in lacking.chunks(AT_ONCE) {
+    for batch in undecided_keys.chunks(AT_ONCE) {
         // Start all questions of a batch before waiting for any.
         let asked = batch.iter().map(|(operation, resource_type, name)| {
             asker.ask(Action { operation: *operation, resource_type: *resource_type, name })
@@ -98,5 +98,5 @@ pub(crate) async fn ask_policy(call: &Asked, context: &Context) -> Result<bool, 
             call.verdicts.lock().insert(key.clone(), Some(rule));
         }
     }
-    Ok(!lacking.is_empty())
+    Ok(!undecided_keys.is_empty())
 }

@@ -61,12 +61,12 @@ pub(crate) async fn work<T: Send + 'static>(
     let node = context.clone();
     let metered = move |job: &Job| {
         let began = Instant::now();
-        let done = work(job);
+        let result = work(job);
         // The quota counts in percent of one thread, so a second of work is 100.
         let percent = began.elapsed().as_secs_f64() * 100.0;
         let client = Client::new(&principal, Some(CLIENT_ID));
         node.quotas.record(Kind::Request, client, percent, node.clock.monotonic());
-        done
+        result
     };
     // Each user has a share of the node's threads, so that one user cannot take them all.
     share(caller, context).work(metered).await
@@ -74,20 +74,20 @@ pub(crate) async fn work<T: Send + 'static>(
 
 /// Evaluates the request against the given registry state, within the caller's share of the resources.
 /// It is evaluated again as long as it has lacked decisions of the policy.
-pub(crate) async fn work_out(
+pub(crate) async fn evaluate(
     call: &Arc<Asked>,
     context: &Arc<Context>,
     loaded: Arc<Loaded>,
 ) -> Result<Outcome, Answer> {
     loop {
-        let outcome = work_out_once(call, context, loaded.clone()).await?;
+        let outcome = evaluate_once(call, context, loaded.clone()).await?;
         if !ask_policy(call, context).await? {
             return Ok(outcome);
         }
     }
 }
 
-async fn work_out_once(
+async fn evaluate_once(
     call: &Arc<Asked>,
     context: &Arc<Context>,
     loaded: Arc<Loaded>,

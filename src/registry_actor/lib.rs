@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use effort::{Effort, work_out};
+use effort::{Effort, evaluate};
 use rights::Acls;
 use vltava_client::{Cluster, Settings};
 use vltava_metrics::Family;
@@ -159,7 +159,7 @@ impl Registry {
             Some(loaded) => loaded,
             None => store.latest().await.ok_or_else(behind)?,
         };
-        let outcome = work_out(call, &self.0, before.clone()).await?;
+        let outcome = evaluate(call, &self.0, before.clone()).await?;
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
@@ -169,7 +169,7 @@ impl Registry {
         if Arc::ptr_eq(&latest, &before) {
             return Ok(outcome.answer);
         }
-        Ok(work_out(call, &self.0, latest).await?.answer)
+        Ok(evaluate(call, &self.0, latest).await?.answer)
     }
 
     /// Answers a request that may change the registry, by handing it to the actor. A successful
@@ -183,7 +183,7 @@ impl Registry {
             // `whole` is the state, once it has been read to the end of the topic.
             if let Some(loaded) = store.whole() {
                 // Evaluate the request without writing: `records` are those that it would write.
-                let Outcome { answer, records, .. } = work_out(&call, &self.0, loaded).await?;
+                let Outcome { answer, records, .. } = evaluate(&call, &self.0, loaded).await?;
                 // A state that may be stale is trusted only for a success.
                 if records.is_empty() && (is_current || answer.status == 200) {
                     return Ok(answer);
@@ -191,11 +191,10 @@ impl Registry {
             }
         }
 
-        // Wait for the user's turn, so that one user has only one change with the writer at a time.
-        // `changes` has one slot for each user: start with an empty claim, and wait until it gets
-        // that slot. The turn lasts until this function returns.
-        let mut turn = store.changes.empty(&effort::share(&call.caller, &self.0).user);
-        turn.wait_for(1).await;
+        // A user may have only one change with the writer at a time. So claim the user's single
+        // slot in `changes`, and hold it until this function returns.
+        let mut slot = store.changes.empty(&effort::share(&call.caller, &self.0).user);
+        slot.wait_for(1).await;
 
         let may_forward = true;
         let Some(reply) = store.submit(call.clone(), may_forward) else {

@@ -84,7 +84,8 @@ async fn read_once(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<
 
     // Starting over is handled like a read that is out of range: both need the log start offset.
     let restart = async || offset(context, pool, place, EARLIEST).await.map(Read::OutOfRange);
-    let read = if before.topic != topic {
+    let is_new_topic = before.topic != topic;
+    let read = if is_new_topic {
         restart().await?
     } else if place.leader == context.node_id {
         match read_here(context, place, before.next).await {
@@ -263,7 +264,7 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
     let mut catch_up_requests = store.catch_up_requests.subscribe();
     loop {
         let fulfilled = *store.fulfilled.borrow();
-        let Ok(request) =
+        let Ok(latest_request) =
             catch_up_requests.wait_for(|last| *last > fulfilled).await.map(|last| *last)
         else {
             return;
@@ -289,7 +290,7 @@ pub(crate) async fn serve_catch_up_requests(context: &Context) {
             // and has all that was committed at `asked_at`.
             loaded.is_whole.store(true, Ordering::Release);
             store.note_confirmed(asked_at);
-            store.fulfilled.send_replace(request);
+            store.fulfilled.send_replace(latest_request);
         }
         // Limit the rate of queries to another broker.
         if place.is_some_and(|place| place.leader != context.node_id) {

@@ -51,10 +51,10 @@ impl Place {
         let address = address_of(context, self.leader)
             .ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
 
-        let mut moved = pin!(Self::changed(context, Some(self)));
+        let mut leader_change = pin!(Self::changed(context, Some(self)));
         let connection = tokio::select! {
             connected = pool.connection(&address) => connected.map_err(|error| unsent(error.to_string()))?,
-            () = &mut moved => return Err(unsent("the leader has changed".to_owned())),
+            () = &mut leader_change => return Err(unsent("the leader has changed".to_owned())),
         };
 
         let why = tokio::select! {
@@ -63,7 +63,7 @@ impl Place {
                 Ok(answer) => return Ok(answer),
                 Err(error) => format!("broker {} does not answer: {error}", self.leader),
             },
-            () = moved => "the leader has changed".to_owned(),
+            () = leader_change => "the leader has changed".to_owned(),
         };
         // Close the connection and discard what is still unsent. Otherwise a broker that hangs
         // could get the request much later.

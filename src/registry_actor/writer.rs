@@ -38,6 +38,12 @@ pub(crate) struct Writer {
     certain_in: Option<Place>,
 }
 
+/// Whether two registry states come from the same reading of the topic, and end at the same offset.
+fn is_same_state(one: &Loaded, other: &Loaded) -> bool {
+    // All states of one reading share its `is_whole` flag.
+    Arc::ptr_eq(&one.is_whole, &other.is_whole) && one.next == other.next
+}
+
 impl Writer {
     /// Decides a change, which means to work out its answer and its records, and commits these. The
     /// result has the answer and the offset up to which the topic must be read to see the change.
@@ -58,13 +64,7 @@ impl Writer {
         let end = loaded.next;
 
         let outcome = match decided {
-            // The state is the same if it comes from the same reading of the topic, which shares one
-            // `is_whole` flag, and ends at the same offset.
-            Some((basis, outcome))
-                if Arc::ptr_eq(&basis.is_whole, &loaded.is_whole) && basis.next == end =>
-            {
-                outcome
-            }
+            Some((basis, outcome)) if is_same_state(&basis, &loaded) => outcome,
             _ if call.is_heavy.load(Ordering::Relaxed) => return Ok(Step::Heavy(loaded)),
             _ => {
                 // Try to decide it here, within the limits of a light change.
@@ -124,8 +124,8 @@ impl Writer {
 
         // Unless all appends in this epoch are known to have succeeded, commit a no-op record first. Any
         // earlier append is then either in the log before it, or never will be.
-        let mut records =
-            if self.certain_in == Some(place) { Vec::new() } else { vec![Record::noop()] };
+        let are_appends_certain = self.certain_in == Some(place);
+        let mut records = if are_appends_certain { Vec::new() } else { vec![Record::noop()] };
         loop {
             if !records.is_empty() {
                 let batch = batch(context, &replica, &records)?;
