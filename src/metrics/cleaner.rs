@@ -96,20 +96,20 @@ fn kafka_gauge(kind: &str, name: &str, help: &'static str, value: f64) -> Family
 impl State {
     /// The gauges of Kafka's `LogCleaner` and `LogCleanerManager`.
     fn gauges(&self, now: Millis) -> Vec<Family> {
-        // `last` is the last compaction, and `recopied_bytes` the size of the segments it replaced.
-        let recopied = match self.last.recopied_bytes {
+        // `self.last` describes the last compaction.
+        let kept_percent = match self.last.recopied_bytes {
             0 => 0.0,
-            bytes => percent(self.last.written_bytes as f64 / bytes as f64),
+            replaced_bytes => percent(self.last.written_bytes as f64 / replaced_bytes as f64),
         };
         let since_scan_ms = self.last_scan.map_or(0, |last| now.saturating_sub(last)) as f64;
-        let dirty = percent(self.max_dirty_ratio);
-        let fill = percent(self.last.map_utilization);
+        let dirty_percent = percent(self.max_dirty_ratio);
+        let map_fill_percent = percent(self.last.map_utilization);
 
         let cleaner_rows = [
             (
                 "cleaner_recopy_percent",
                 "The share of bytes that the last compaction kept, in percent.",
-                recopied,
+                kept_percent,
             ),
             (
                 "max_clean_time_secs",
@@ -119,7 +119,7 @@ impl State {
             (
                 "max_buffer_utilization_percent",
                 "How full the map of keys was in the last compaction, in percent.",
-                fill,
+                map_fill_percent,
             ),
             (
                 "max_compaction_delay_secs",
@@ -131,14 +131,22 @@ impl State {
                 "Cleaner threads that have died. Always 0, because they are restarted.",
                 0.0,
             ),
-            ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
+            (
+                "max_dirty_percent",
+                "The dirty share of the dirtiest log, in percent.",
+                dirty_percent,
+            ),
         ];
         let mut families: Vec<_> = cleaner_rows
             .map(|(name, help, value)| kafka_gauge("logcleaner", name, help, value))
             .into();
 
         let manager_rows = [
-            ("max_dirty_percent", "The dirty share of the dirtiest log, in percent.", dirty),
+            (
+                "max_dirty_percent",
+                "The dirty share of the dirtiest log, in percent.",
+                dirty_percent,
+            ),
             (
                 "time_since_last_run_ms",
                 "Time since the cleaner last looked at all logs, in ms.",

@@ -102,17 +102,17 @@ impl RequestMetrics {
     /// of a request, such as its time in the queue.
     pub(super) fn families(&self, now: Millis) -> Vec<Family> {
         // The APIs that have had requests, and `Fetch` as the sum of consumers' and followers'.
-        let shown = self.shown();
+        let apis = self.shown();
         let mut families = vec![
             counters(
                 "requests_total",
                 "Requests.",
-                shown.iter().flat_map(ApiSeries::versions).collect(),
+                apis.iter().flat_map(ApiSeries::versions).collect(),
             ),
             counters(
                 "errors_total",
                 "Errors in responses. A response without errors counts once as NONE.",
-                shown.iter().flat_map(ApiSeries::errors).collect(),
+                apis.iter().flat_map(ApiSeries::errors).collect(),
             ),
             Family::gauge(
                 "kafka_network_requestchannel_responsequeuesize",
@@ -125,15 +125,15 @@ impl RequestMetrics {
         // loop collects the histograms in `durations`, from which the quantiles are computed below.
         let mut durations = Durations::new();
         for (name, stage, help) in STAGES {
-            let mut numbers = Vec::new();
+            let mut request_counts = Vec::new();
             let mut sums = Vec::new();
-            for api in &shown {
+            for api in &apis {
                 let (counts, sum_ms) = api.stage(stage);
-                numbers.push(api.sample(histogram::count(&counts) as f64));
+                request_counts.push(api.sample(histogram::count(&counts) as f64));
                 sums.push(api.sample(sum_ms));
                 durations.insert((name, api.name), counts);
             }
-            families.push(counters(&format!("{name}_count"), "Requests answered.", numbers));
+            families.push(counters(&format!("{name}_count"), "Requests answered.", request_counts));
             families.push(counters(&format!("{name}_sum"), help, sums));
         }
 

@@ -140,20 +140,20 @@ fn metric(sample: Sample) -> Metric {
     metric
 }
 
-/// Appends one line to `text` for each value in a table's column, from the row `from` on. A column
-/// is one metric, and each row has the labels of one series. `text` is the piece being made.
+/// Appends one line to `text` for each value in a table's column, from the row `first_row` on. A
+/// column is one metric, and each row has the labels of one series. `text` is the piece being made.
 /// Returns the row to resume at if the piece fills up first, and `None` when the column is
 /// complete.
 fn write_column(
     text: &mut String,
     table: &Table,
     named: &NamedColumn,
-    from: usize,
+    first_row: usize,
 ) -> Option<usize> {
     let name = &named.name;
     let (_, help) = table.columns()[named.column];
-    let mut rows = table.rows(named.column, from).peekable();
-    if from == 0 && rows.peek().is_some() {
+    let mut rows = table.rows(named.column, first_row).peekable();
+    if first_row == 0 && rows.peek().is_some() {
         let kind = if table.is_counter { "counter" } else { "gauge" };
         // Writing to a string cannot fail.
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
