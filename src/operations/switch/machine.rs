@@ -101,9 +101,8 @@ impl Sides {
         // fenced. A fence with serial number 0 does not count: it comes from a failover.
         let switches = self.at_source().into_iter().chain(self.at_destination());
         let mut fences = self.destination.topics.values().flat_map(|topic| &topic.fence);
-        if switches.clone().any(|switch| switch.stage.is_under_way())
-            || fences.any(|fence| fence.serial > 0)
-        {
+        let is_any_under_way = switches.clone().any(|switch| switch.stage.is_under_way());
+        if is_any_under_way || fences.any(|fence| fence.serial > 0) {
             return SwitchStatus::Opposed;
         }
 

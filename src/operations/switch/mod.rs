@@ -118,7 +118,7 @@ impl<'a> Switcher<'a> {
     /// Begins or finishes a switch. It is taken back unless the destination can decide within `patience`.
     pub async fn run(&mut self, order: &Order, patience: Duration) -> Result<(), Failed> {
         let why = match self
-            .persist(patience, async |switcher| Box::pin(switcher.advance(order)).await)
+            .retry_within(patience, async |switcher| Box::pin(switcher.advance(order)).await)
             .await
         {
             Ok(true) => return Ok(()),
@@ -133,7 +133,7 @@ impl<'a> Switcher<'a> {
         }
 
         // The destination had already decided to open, so the only way out is to finish.
-        let finishing = self.persist(patience.max(ENDING_MAX), async |switcher| {
+        let finishing = self.retry_within(patience.max(ENDING_MAX), async |switcher| {
             Box::pin(switcher.advance(order)).await
         });
         finishing.await.map(drop).map_err(Failed::Unfinished)
@@ -142,20 +142,21 @@ impl<'a> Switcher<'a> {
     /// Takes the switch with this serial number back. Returns `false` if it is too late, because
     /// the destination has decided to open.
     pub async fn cancel(&mut self, serial: i64) -> Result<bool, String> {
-        self.persist(ENDING_MAX, async |switcher| Box::pin(switcher.take_back(serial)).await).await
+        self.retry_within(ENDING_MAX, async |switcher| Box::pin(switcher.try_cancel(serial)).await)
+            .await
     }
 
     /// Repeats `attempt` until it succeeds, and returns its result. Returns the text of its last
     /// error once `patience` has run out, or at once if the user lacks a permission.
-    async fn persist(
+    async fn retry_within(
         &mut self,
         patience: Duration,
         attempt: impl AsyncFn(&mut Self) -> Result<bool, ClientError>,
     ) -> Result<bool, String> {
-        let end = Instant::now() + patience;
+        let deadline = Instant::now() + patience;
         // This text is returned only if the first attempt does not end in time.
         let mut why = "The time is over.".to_owned();
-        while let Ok(outcome) = timeout_at(end, attempt(self)).await {
+        while let Ok(outcome) = timeout_at(deadline, attempt(self)).await {
             let error = match outcome {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
@@ -171,7 +172,7 @@ impl<'a> Switcher<'a> {
                 error.code(),
                 Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed)
             );
-            if is_denied || Instant::now() >= end {
+            if is_denied || Instant::now() >= deadline {
                 break;
             }
             sleep(PAUSE).await;
@@ -205,7 +206,7 @@ impl<'a> Switcher<'a> {
     /// Makes one attempt to cancel the switch: first at the destination, and then at the source,
     /// which lifts its fences. Returns `true` if the switch is cancelled or has never begun, and
     /// `false` if the destination has already decided to open.
-    async fn take_back(&mut self, serial: i64) -> Result<bool, ClientError> {
+    async fn try_cancel(&mut self, serial: i64) -> Result<bool, ClientError> {
         let sides = self.sides().await?;
         let Some(current) = sides.at_destination().filter(|switch| switch.serial == serial) else {
             // If both clusters know only earlier switches, there is nothing to take back.

@@ -212,8 +212,9 @@ impl Switcher<'_> {
             ));
         }
 
-        // The source's coordinators may have had elections since the rehearsal. The destination's
-        // coordinator epochs need no lead over theirs any more, but must not be lower.
+        // The rehearsal has raised the epochs of the destination's transaction coordinators above
+        // the source's. Elections at the source may have used up that lead since. A lead is not
+        // needed any more, but the destination's epochs must not be lower.
         let least_lead = 0;
         self.raise_coordinators(sides, order, least_lead).await?;
         let ends = self.await_records(sides, order).await?;

@@ -265,7 +265,7 @@ impl Survey {
     /// belong to that topic's entry.
     fn offset_entries(&self) -> Vec<Entry> {
         let mut entries = Vec::new();
-        for (broker, held) in self.held() {
+        for (broker, held) in self.folders() {
             let Cause::Offsets(groups) = &held.note.cause else { continue };
             for lost in groups.iter().filter(|lost| lost.how != How::WithTopic) {
                 let LostOffsets { group, how, who, positions, undoes } = lost;
@@ -297,27 +297,27 @@ impl Restorations<'_> {
     /// Describes what `topic` has lost: the kept copies of each partition, the best first, and any
     /// earlier restoration of these records.
     ///
-    /// `held` has the folders of one act, each with its broker. `deleted` is the time at which the
+    /// `folders` are those of one act, each with its broker. `deleted_at` is the time at which the
     /// whole topic was deleted, or `None` if it has only lost records from the start of its logs.
     fn lost(
         &self,
         topic: &Topic,
-        held: Vec<(NodeId, &UndoFolder)>,
-        deleted: Option<Millis>,
+        folders: Vec<(NodeId, &UndoFolder)>,
+        deleted_at: Option<Millis>,
     ) -> Lost {
         // When the topic first lost records from the start of its logs. A deleted topic has `None`.
-        let since = if deleted.is_none() {
-            held.iter().map(|(_, held)| held.note.since).min()
+        let since = if deleted_at.is_none() {
+            folders.iter().map(|(_, folder)| folder.note.since).min()
         } else {
             None
         };
         let mut copies = BTreeMap::<_, Vec<_>>::new();
-        for (broker, held) in held {
-            copies.entry(held.note.partition).or_default().push((broker, held.clone()));
+        for (broker, folder) in folders {
+            copies.entry(folder.note.partition).or_default().push((broker, folder.clone()));
         }
         // The best copy is above all one that is known to have all committed records.
         for partition_copies in copies.values_mut() {
-            partition_copies.sort_by_key(|(_, held)| std::cmp::Reverse(rank(held)));
+            partition_copies.sort_by_key(|(_, folder)| std::cmp::Reverse(rank(folder)));
         }
 
         // A topic can lose records several times. `since` tells which loss a restoration was for.
@@ -328,13 +328,15 @@ impl Restorations<'_> {
             .flatten()
             .filter(|(.., source)| source.since == since)
             .collect();
+        // The latest restoration: its key in the metadata, the topic that it created, and its
+        // source.
         let restored = restorations
             .last()
             .map(|(key, name, source)| ((*key).to_owned(), (*name).to_owned(), (*source).clone()));
         // Undo may itself have deleted this topic, to give its name back to a restored one. That
         // restoration has recorded the name under which this topic's records are to return.
         let moves_to = self.moves.get(&topic.id).and_then(|source| source.namesake_as.clone());
-        let time = deleted.or(since).unwrap_or_default();
+        let time = deleted_at.or(since).unwrap_or_default();
         Lost {
             topic: topic.clone(),
             since,
@@ -367,7 +369,7 @@ impl Survey {
     /// deleted topic, or the metadata key of the change of limits.
     fn folders_by_act(&self) -> BTreeMap<String, FoldersByTopic<'_>> {
         let mut by_act = BTreeMap::<_, FoldersByTopic<'_>>::new();
-        for (broker, held) in self.held() {
+        for (broker, held) in self.folders() {
             let act = match &held.note.cause {
                 Cause::Topic(whole) => whole.topic_id.to_string(),
                 Cause::Limits(key) => key.clone(),
@@ -408,9 +410,10 @@ impl Survey {
                     let mut lost = Vec::new();
                     for (name, folders) in by_act.remove(key).unwrap_or_default() {
                         let Some(topic) = self.topic(name) else { continue };
+                        let deleted_at = None;
                         lost.push(Lost {
                             time: act.time,
-                            ..restorations.lost(topic, folders, None)
+                            ..restorations.lost(topic, folders, deleted_at)
                         });
                     }
 
@@ -477,25 +480,27 @@ impl Survey {
     /// partition occurs a second time.
     fn delete_records_entries(&self, restorations: &Restorations<'_>) -> Vec<Entry> {
         let mut notes = Vec::new();
-        for (broker, held) in self.held() {
-            if let Cause::Records(who) = &held.note.cause {
-                let topic_and_principal = (held.note.topic.as_str(), who.as_str());
-                notes.push((topic_and_principal, broker, held));
+        for (broker, folder) in self.folders() {
+            if let Cause::Records(who) = &folder.note.cause {
+                let topic_and_principal = (folder.note.topic.as_str(), who.as_str());
+                notes.push((topic_and_principal, broker, folder));
             }
         }
-        notes.sort_by_key(|(topic_and_principal, _, held)| (*topic_and_principal, held.note.since));
+        notes.sort_by_key(|(topic_and_principal, _, folder)| {
+            (*topic_and_principal, folder.note.since)
+        });
 
         // Each act has its topic and principal, the time of its first note, and its folders.
         let mut acts: Vec<(_, Millis, Vec<(NodeId, &UndoFolder)>)> = Vec::new();
-        for (topic_and_principal, broker, held) in notes {
+        for (topic_and_principal, broker, folder) in notes {
             if let Some((previous, first_time, copies)) = acts.last_mut()
                 && *previous == topic_and_principal
-                && held.note.since - *first_time <= TOGETHER_MS
-                && copies.iter().all(|(_, copy)| copy.note.partition != held.note.partition)
+                && folder.note.since - *first_time <= TOGETHER_MS
+                && copies.iter().all(|(_, copy)| copy.note.partition != folder.note.partition)
             {
-                copies.push((broker, held));
+                copies.push((broker, folder));
             } else {
-                acts.push((topic_and_principal, held.note.since, vec![(broker, held)]));
+                acts.push((topic_and_principal, folder.note.since, vec![(broker, folder)]));
             }
         }
 
@@ -503,7 +508,8 @@ impl Survey {
         for ((name, who), since, copies) in acts {
             // The topic may have been deleted since.
             let Some(topic) = self.topic(name) else { continue };
-            let lost = restorations.lost(topic, copies, None);
+            let deleted_at = None;
+            let lost = restorations.lost(topic, copies, deleted_at);
             // Count both the records that are kept and those that brokers have given up.
             let records = counted(lost.records() + lost.given_up(), "record");
             let what = format!("topic {name}: {records} deleted{}", not_kept(lost.given_up()));

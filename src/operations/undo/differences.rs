@@ -83,19 +83,20 @@ impl Survey {
     /// because a replica is new or absent, or because a broker keeps no notes for that time.
     fn unnoted_differences(&self, lost: &Lost, name: &str) -> Vec<String> {
         let topic = &lost.topic.name;
-        let mut notes = lost.copies.values().flatten().map(|(_, held)| &held.note);
+        let mut notes = lost.copies.values().flatten().map(|(_, copy)| &copy.note);
         let is_by_changed_limit = notes.any(|note| matches!(note.cause, Cause::Limits(_)));
 
-        let unknown = if is_by_changed_limit {
+        let doubtful_partitions = if is_by_changed_limit {
             // A changed retention or cleanup policy deletes on every replica, and each writes a
             // note. So a partition is in doubt only if all its replicas may lack the note.
             let mut partitions = self.unknown_to_all(topic, lost.time);
             // Even then it is not in doubt if a copy accounts for all offsets from 0, since nothing
-            // can have been lost before them. `given_up` counts the offsets just before the copy's
-            // start that the act has deleted too, and that are no longer kept.
+            // can have been lost before them. A copy accounts for its own offsets, and for the
+            // `given_up` ones just before its start, which the act has deleted and nobody keeps.
             partitions.retain(|partition| {
                 let mut copies = lost.copies.get(partition).into_iter().flatten();
-                copies.all(|(_, held)| held.note.start > held.given_up)
+                let reaches_offset_0 = copies.any(|(_, copy)| copy.note.start <= copy.given_up);
+                !reaches_offset_0
             });
             partitions
         } else {
@@ -107,7 +108,7 @@ impl Survey {
                 .filter(|partition| !lost.copies.contains_key(partition))
                 .collect()
         };
-        let mut lines = Vec::from_iter(unknown.into_iter().map(|partition| {
+        let mut lines = Vec::from_iter(doubtful_partitions.into_iter().map(|partition| {
             format!("{name}-{partition} may lack records: a replica of {topic}-{partition} is new or missing, or lacks its note")
         }));
 
@@ -121,7 +122,7 @@ impl Survey {
             lines.extend(past_window.map(|(id, _)| {
                 format!("{name} may lack records: the window of broker {id} has ended")
             }));
-            lines.extend(self.others.iter().map(|id| {
+            lines.extend(self.unsupported.iter().map(|id| {
                 format!("{name} may lack records: broker {id} runs Kafka or an earlier release, and keeps none")
             }));
         }
@@ -166,8 +167,7 @@ impl Survey {
                 ));
             }
         }
-        // `others` are the brokers that do not support undo.
-        for broker in &self.others {
+        for broker in &self.unsupported {
             lines.push(format!("groups may lack their offsets: broker {broker} runs Kafka or an earlier release, and keeps none"));
         }
         for (producer_id, outcome) in self.transactions(lost) {
@@ -177,15 +177,15 @@ impl Survey {
         }
 
         // A broker that cannot read a group's kept offsets reports the group without any offset.
-        for (broker, held) in self.held().filter(|(_, held)| held.note.since >= lost.time) {
-            let Cause::Offsets(groups) = &held.note.cause else { continue };
-            lines
-                .extend(groups.iter().filter(|offsets| offsets.positions.is_empty()).map(|offsets| {
-                format!(
+        for (broker, folder) in self.folders().filter(|(_, folder)| folder.note.since >= lost.time)
+        {
+            let Cause::Offsets(groups) = &folder.note.cause else { continue };
+            for offsets in groups.iter().filter(|offsets| offsets.positions.is_empty()) {
+                lines.push(format!(
                     "group {} may lack its offsets: broker {broker} cannot read all that is kept",
                     offsets.group
-                )
-            }));
+                ));
+            }
         }
         lines
     }
@@ -223,8 +223,10 @@ impl Survey {
     /// Returns the committed offsets that each consumer group has lost with a deleted topic. Their
     /// topic is changed to `name`, under which the records return.
     pub(super) fn positions(&self, lost: &Lost, name: &str) -> BTreeMap<String, Vec<Position>> {
-        let mut notes = Vec::from_iter(self.held().map(|(_, held)| &held.note));
+        let mut notes = Vec::from_iter(self.folders().map(|(_, folder)| &folder.note));
         notes.sort_by_key(|note| note.since);
+
+        // All offsets that groups have lost because a topic was deleted, the oldest note first.
         let positions = notes
             .into_iter()
             .flat_map(|note| match &note.cause {

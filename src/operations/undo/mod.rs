@@ -68,7 +68,7 @@ pub struct Survey {
     /// A line for each broker or disk whose folders are unknown.
     pub gaps: Vec<String>,
     /// The brokers that run Kafka or an earlier release, and therefore keep nothing.
-    others: Vec<NodeId>,
+    unsupported: Vec<NodeId>,
 }
 
 impl Survey {
@@ -174,7 +174,7 @@ impl Survey {
             Some(Err(why)) => {
                 self.gaps.push(format!("broker {id} sends an unreadable answer ({why})"))
             }
-            None => self.others.push(id),
+            None => self.unsupported.push(id),
         }
     }
 
@@ -198,7 +198,7 @@ impl Survey {
         let mut notes = self.gaps.clone();
         notes.extend(self.unreadable());
         notes.extend(self.unlisted());
-        for id in &self.others {
+        for id in &self.unsupported {
             notes.push(format!("broker {id} runs Kafka or an earlier release, and keeps nothing"));
         }
         for order in &newest.orders {
@@ -265,7 +265,7 @@ impl Survey {
     }
 
     /// Lists every kept folder, with the broker that has it.
-    fn held(&self) -> impl Iterator<Item = (NodeId, &UndoFolder)> {
+    fn folders(&self) -> impl Iterator<Item = (NodeId, &UndoFolder)> {
         self.brokers.iter().flat_map(|(id, holdings)| holdings.held.iter().map(|held| (*id, held)))
     }
 
@@ -313,7 +313,7 @@ mod tests {
         let mut survey = Survey::default();
         survey.add(1, Some(br#"{"later":true}"#));
         survey.add(2, None);
-        assert_eq!(survey.others, [2]);
+        assert_eq!(survey.unsupported, [2]);
         assert!(survey.gaps[0].starts_with("broker 1 sends an unreadable answer"));
     }
 

@@ -195,7 +195,7 @@ impl Plan {
     ) -> Result<(), ClientError> {
         let group = &lost.group;
         let mut to_commit = Vec::new();
-        let present = offsets::committed(cluster, group, None).await?;
+        let committed_offsets = offsets::committed(cluster, group, None).await?;
         let partitions = Vec::from_iter(lost.positions.iter().map(topic_partition));
         let metadata = topics::refresh(cluster, &partitions).await?;
 
@@ -208,7 +208,7 @@ impl Plan {
                 !position.topic_id.is_zero() && topic.topic_id != position.topic_id
             });
 
-            let current = present.get(partition).map(|committed| committed.offset);
+            let current = committed_offsets.get(partition).map(|committed| committed.offset);
             if is_deleted {
                 self.doubts.push(format!(
                     "the offset for {partition} does not return: its topic was deleted"
@@ -249,9 +249,8 @@ impl Plan {
         tags
     }
 
-    /// Restores the settings, the ACLs and the offsets, and then the records. Plans again after each
-    /// round of restored topics, until nothing is left to create. Returns the descriptions of the
-    /// steps that these later plans have added.
+    /// Restores the settings, the ACLs and the offsets, and then the records. Returns the
+    /// descriptions of any steps that turned out to be needed besides those in the plan.
     ///
     /// Changing settings or offsets can be an act itself. So these requests carry a `signature`:
     /// tagged fields that mark them as steps of this undo, and not as another mistake.
@@ -291,6 +290,7 @@ impl Plan {
     /// plan has no topic left to create.
     async fn restore_topics(&self, cluster: &mut Cluster) -> Result<Vec<String>, ClientError> {
         // Until it was set back, a limit may have deleted more records than this plan knows of.
+        // So plan again in that case. Without a newer plan, the first round uses this one.
         let mut newer_plan =
             if self.settings.is_some() { self.replan(cluster).await? } else { None };
         let mut extra_steps = Vec::new();
@@ -308,6 +308,7 @@ impl Plan {
                 return Ok(extra_steps);
             }
 
+            // Collect the steps of a newer plan that the user has not been told of.
             let new_steps: Vec<_> = plan
                 .lines
                 .iter()

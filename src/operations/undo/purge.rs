@@ -82,7 +82,7 @@ fn beyond_reach(survey: &Survey, topic: &str) -> Vec<String> {
     };
 
     let others = survey
-        .others
+        .unsupported
         .iter()
         .map(|id| format!("broker {id} runs Kafka or an earlier release, and cannot purge"));
     survey.gaps.iter().cloned().chain(others).chain(remote).chain(survey.in_table()).collect()
@@ -104,15 +104,15 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
     let existing = initial.newest().topics.iter().find(|existing| existing.name == topic);
     let mut starts = BTreeMap::<PartitionId, Offset>::new();
     for (id, partition, start) in initial.brokers.values().flat_map(|holdings| &holdings.starts) {
-        let least = starts.entry(*partition).or_insert(0);
+        let highest = starts.entry(*partition).or_insert(0);
         if existing.is_some_and(|existing| existing.id == *id) {
-            *least = (*least).max(*start);
+            *highest = (*highest).max(*start);
         }
     }
 
     // The order gets the latest time that any broker knows, so that it covers all earlier losses.
     let clocks = initial.brokers.values().map(|holdings| holdings.now);
-    let note_times = initial.held().map(|(_, held)| held.note.since);
+    let note_times = initial.folders().map(|(_, folder)| folder.note.since);
     let act_times = initial.newest().acts.values().map(|act| act.time);
     let time = clocks.chain(note_times).chain(act_times).max().unwrap_or(0);
     let order = format!("{topic}@{time}");
@@ -122,10 +122,10 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
     let mut pause = Pause::until(ERASED_WITHIN);
     loop {
         let survey = Survey::take(cluster, Some(topic)).await?;
-        let unaware =
+        let without_order =
             survey.brokers.iter().filter(|(_, holdings)| !holdings.orders.contains(&order));
         let mut unproved = Vec::from_iter(
-            unaware.map(|(id, _)| format!("broker {id} has not received the order")),
+            without_order.map(|(id, _)| format!("broker {id} has not received the order")),
         );
         // Also unproved are the traces that are left, and the replicas that have yet to delete.
         unproved.extend(survey.traces().into_iter().chain(lagging(&survey, existing, &starts)));
@@ -140,8 +140,9 @@ pub async fn purge(cluster: &mut Cluster, topic: &str) -> Result<Vec<String>, Cl
         // Withdraw this order and the earlier ones for the topic. But keep this order if a broker
         // could not be asked or still has traces, so that the broker obeys it later. A broker that
         // cannot purge at all is no reason to keep it.
-        let keeps_order =
-            !unproved.is_empty() && (!survey.gaps.is_empty() || !survey.traces().is_empty());
+        let is_proved = unproved.is_empty();
+        let has_unasked_broker = !survey.gaps.is_empty();
+        let keeps_order = !is_proved && (has_unasked_broker || !survey.traces().is_empty());
         let to_withdraw: Vec<_> = initial
             .newest()
             .orders

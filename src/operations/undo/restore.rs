@@ -85,8 +85,9 @@ impl Plan {
         }
 
         // Records from the start of a log cannot return into their own topic, so they get a new one.
+        let is_topic_deleted = lost.since.is_none();
         let default_name =
-            if lost.since.is_some() { format!("{old_name}-restored") } else { old_name.clone() };
+            if is_topic_deleted { old_name.clone() } else { format!("{old_name}-restored") };
         // The topic's name is, in this order: that of the earlier restoration, the user's choice,
         // the interim name if the lost topic is itself a namesake, or the default.
         let name = earlier
@@ -96,8 +97,7 @@ impl Plan {
             .cloned()
             .unwrap_or(default_name);
         // Groups lose their offsets only with a whole topic.
-        let groups =
-            if lost.since.is_none() { survey.positions(lost, &name) } else { BTreeMap::new() };
+        let groups = if is_topic_deleted { survey.positions(lost, &name) } else { BTreeMap::new() };
         let topic_id = lost.topic.id;
         let mut restore =
             Restore { name: name.clone(), topic_id, request: None, ends: BTreeMap::new(), groups };
@@ -160,11 +160,11 @@ impl Plan {
         let name = &restore.name;
         let mut source = describe_source(survey, lost)?;
 
-        // `other_name` is a topic in which records end up under a name that they did not have. That
-        // matters because permissions go by name.
+        // Note if records end up under a name that they did not have, since permissions go by name.
         let mut other_name = if *name == topic.name { None } else { Some(name.clone()) };
         // A deleted topic that returns under its own name may find a namesake in its place.
-        if since.is_none() && other_name.is_none() {
+        let is_topic_deleted = since.is_none();
+        if is_topic_deleted && other_name.is_none() {
             let (exists, interim) = namesake(cluster, name, names).await?;
             if exists {
                 self.lines.push(format!(
@@ -255,7 +255,8 @@ async fn namesake(
 /// from them. Fails if there is no copy, or if one of the best copies is not synced yet.
 fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> {
     let Lost { topic, since, copies, .. } = lost;
-    let has_no_copy = copies.is_empty() || (since.is_some() && lost.records() == 0);
+    let is_topic_deleted = since.is_none();
+    let has_no_copy = copies.is_empty() || (!is_topic_deleted && lost.records() == 0);
     // A topic with an obstacle, such as tiered storage, has no copies by its nature. The controller
     // gives the reason when it checks the request.
     if has_no_copy && topic.obstacle.is_none() {
@@ -276,7 +277,7 @@ fn describe_source(survey: &Survey, lost: &Lost) -> Result<Source, ClientError> 
 
     // The new topic begins with a leader epoch above that of any restored record. The margin allows
     // for elections in the old topic between this plan and the copying of its records.
-    let epochs = copies.values().flatten().filter_map(|(_, held)| held.epoch);
+    let epochs = copies.values().flatten().filter_map(|(_, copy)| copy.epoch);
     let epoch = epochs.max().unwrap_or(0).saturating_add(EPOCH_MARGIN);
 
     let partitions = (0..).take(topic.partitions);
@@ -318,7 +319,7 @@ async fn checked_request(
 ) -> Result<(CreateTopicsRequest, Vec<String>), ClientError> {
     let answering = Vec::from_iter(survey.brokers.keys().copied());
     let assignments = topics::assignments(assign(lost, &survey.registered, &answering));
-    let request = |source: &Source, validate_only| {
+    let build_request = |source: &Source, validate_only| {
         // The partition count and the replication factor are -1, because the assignments give them.
         let mut topic = topics::new(name, -1, -1, [(UNDO_SOURCE, encode(source))]);
         topic.assignments.clone_from(&assignments);
@@ -329,19 +330,19 @@ async fn checked_request(
     // hide a real objection. So in that case validate once more, without asking for warnings.
     let validate_only = true;
     let with_warnings = Source { asks_warnings: true, ..source.clone() };
-    let mut checked = cluster.call(&request(&with_warnings, validate_only)).await;
+    let mut checked = cluster.call(&build_request(&with_warnings, validate_only)).await;
     let mut warnings = Vec::new();
     if let Err(error) = &checked
         && error.code() == Some(ErrorCode::PolicyViolation)
     {
         warnings.extend(reason(error).lines().map(str::to_owned));
-        checked = cluster.call(&request(&source, validate_only)).await;
+        checked = cluster.call(&build_request(&source, validate_only)).await;
     }
 
     checked.map_err(|error| explain_refusal(error, name, &source))?;
 
     let validate_only = false;
-    Ok((request(&source, validate_only), warnings))
+    Ok((build_request(&source, validate_only), warnings))
 }
 
 /// Rewords the controller's refusal to create the topic `name` from `source`.
@@ -387,23 +388,25 @@ fn assign(
         // If the topic still exists, a copy lists the partition's replicas. An empty list means
         // that this broker has only kept the lost records, and is no replica any more. Skip it,
         // because it may have been drained on purpose.
+        let is_topic_deleted = lost.since.is_none();
         let copies =
-            copies.iter().filter(|(_, held)| lost.since.is_none() || !held.replicas.is_empty());
+            copies.iter().filter(|(_, copy)| is_topic_deleted || !copy.replicas.is_empty());
 
         let best = copies
             .clone()
-            .min_by_key(|(id, held)| (Reverse(rank(held)), count(&leader_counts, id)));
+            .min_by_key(|(id, copy)| (Reverse(rank(copy)), count(&leader_counts, id)));
         let leader = match best {
             Some((id, _)) => Some(id),
             None => answering.iter().min_by_key(|id| count(&leader_counts, id)),
         };
 
-        let former_replicas = copies.flat_map(|(id, held)| [id].into_iter().chain(&held.replicas));
-        let mut others = registered.to_vec();
-        others.sort_by_key(|id| (!answering.contains(id), count(&replica_counts, id)));
+        let former_replicas = copies.flat_map(|(id, copy)| [id].into_iter().chain(&copy.replicas));
+        // All brokers: those that answer first, and among them the least used.
+        let mut all_brokers = registered.to_vec();
+        all_brokers.sort_by_key(|id| (!answering.contains(id), count(&replica_counts, id)));
 
         let mut replicas = Vec::new();
-        for id in leader.into_iter().chain(former_replicas).chain(&others) {
+        for id in leader.into_iter().chain(former_replicas).chain(&all_brokers) {
             if replicas.len() < lost.topic.factor && !replicas.contains(id) {
                 replicas.push(*id);
                 *replica_counts.entry(*id).or_default() += 1;
@@ -430,8 +433,8 @@ impl Restore {
             // them at the moment when the topic returns. Errors are ignored: an Apache Kafka
             // coordinator refuses such offsets, and gets them by the second commit below.
             for (group, positions) in &self.groups {
-                let is_ahead = true;
-                let committing = commit(cluster, group, positions, self.tags(is_ahead));
+                let is_before_creation = true;
+                let committing = commit(cluster, group, positions, self.tags(is_before_creation));
                 drop(timeout(AHEAD_WITHIN, committing).await);
             }
             cluster.call(request).await?;
@@ -441,8 +444,9 @@ impl Restore {
 
         let mut refused = Vec::new();
         for (group, positions) in &self.groups {
-            let is_ahead = false;
-            if let Err(error) = commit(cluster, group, positions, self.tags(is_ahead)).await {
+            let is_before_creation = false;
+            let tags = self.tags(is_before_creation);
+            if let Err(error) = commit(cluster, group, positions, tags).await {
                 refused.push(format!("{group}: {}", reason(&error)));
             }
         }

@@ -106,25 +106,26 @@ pub(super) fn explain(facts: &Facts) -> Answer {
     }
 
     // Partitions whose leader has not answered. The advice names only the first of them.
-    let silent =
+    let unanswered =
         Vec::from_iter(facts.partitions.iter().filter(|(_, reading)| reading.samples.is_empty()));
-    for (partition, _) in &silent {
+    for (partition, _) in &unanswered {
         let cause = Cause::new("the lag in these partitions is unknown");
-        let (first_silent, _) = silent[0];
-        let next = format!("vltava why leader {first_silent}");
+        let (first_unanswered, _) = unanswered[0];
+        let next = format!("vltava why leader {first_unanswered}");
         answer = answer
             .because(cause.seen(format!("{partition}: no leader has told its offsets")).next(next));
     }
 
     // There is a lag but no cause, so say why the lag is harmless.
     if answer.causes.is_empty() && !behind.is_empty() {
-        answer.state += &if behind.iter().any(|(_, reading)| reading.is_at_transaction()) {
+        let reassurance = if behind.iter().any(|(_, reading)| reading.is_at_transaction()) {
             "; it waits for a transaction that has only just begun".to_owned()
         } else if behind.iter().all(|(_, reading)| reading.keeps_up()) {
             "; it keeps up, and these have come since its last commit".to_owned()
         } else {
             format!("; none is known to have waited for more than {}", span(facts.patience_ms))
         };
+        answer.state += &reassurance;
     }
     answer
 }
@@ -179,8 +180,10 @@ fn find_cause(facts: &Facts, partition: &TopicPartition, reading: &Reading) -> O
     let is_overdue = reading.is_overdue(facts.patience_ms);
     if reading.is_at_transaction() {
         // Use the findings on the transaction if it was examined, and else go by the age of the lag.
-        let is_abnormal =
-            facts.transactions.get(partition).map_or(is_overdue, |causes| !causes.is_empty());
+        let is_abnormal = match facts.transactions.get(partition) {
+            Some(causes) => !causes.is_empty(),
+            None => is_overdue,
+        };
         if !is_abnormal {
             return None;
         }

@@ -70,15 +70,16 @@ pub(super) fn explain(facts: &Facts) -> Answer {
         return Answer::new(format!("the last stable offset of {place} is its end, {end}"));
     }
 
-    let hidden_records = end - stable;
-    let answer = Answer::new(format!(
-        "the last stable offset of {place} is {stable}; read_committed hides the {hidden_records} records up to {end}"
-    ));
     if facts.has_moved {
         return Answer::new(format!(
             "the last stable offset of {place} was {stable}, and has moved on since"
         ));
     }
+
+    let hidden_records = end - stable;
+    let answer = Answer::new(format!(
+        "the last stable offset of {place} is {stable}; read_committed hides the {hidden_records} records up to {end}"
+    ));
 
     let Some(open) = &facts.open else {
         return answer.because(
