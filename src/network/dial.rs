@@ -121,8 +121,8 @@ fn is_refusal(error: &io::Error) -> bool {
 /// Runs `exchange` with one address after the other, and returns the first result that is a success,
 /// or else all errors.
 ///
-/// The next exchange begins when one fails, or when the latest has run for `lead`. Earlier ones keep
-/// running meanwhile. Addresses that were silent lately are tried last.
+/// The next exchange begins when one fails, or when the latest has run for `head_start`. Earlier
+/// ones keep running meanwhile. Addresses that were silent lately are tried last.
 ///
 /// This is the "Happy Eyeballs" algorithm.
 ///
@@ -131,7 +131,7 @@ fn is_refusal(error: &io::Error) -> bool {
 /// caller gets the winner's guard, and must call `answered` once the peer has really responded.
 pub(crate) async fn first<'a, A: Display + Copy, T>(
     mut addresses: Vec<A>,
-    lead: Duration,
+    head_start: Duration,
     exchange: &(dyn Fn(A) -> Exchange<'a, T> + Sync),
 ) -> Result<(T, Attempt), Vec<(A, io::Error)>> {
     // Silence is only recorded if there is another address to prefer next time.
@@ -153,7 +153,7 @@ pub(crate) async fn first<'a, A: Display + Copy, T>(
         }
 
         // Wait for an exchange to end. `None` means that it is time to start the next one.
-        let mut next_start = pin!(sleep(lead));
+        let mut next_start = pin!(sleep(head_start));
         let has_more = waiting.len() > 0;
         let ended = poll_fn(|cx| {
             for (index, (_, _, exchange)) in running.iter_mut().enumerate() {

@@ -108,7 +108,7 @@ pub(super) struct Events {
 
 impl Events {
     /// Returns the name and the end of the credential if it expires soon, or has expired.
-    pub(super) fn near_end(&self, now: Millis) -> Option<&(String, Millis)> {
+    pub(super) fn imminent_expiry(&self, now: Millis) -> Option<&(String, Millis)> {
         self.expiry.as_ref().filter(|(_, time)| time - now < WARNING_MS)
     }
 
@@ -117,7 +117,7 @@ impl Events {
     pub(super) fn state(&self, now: Millis) -> (State, String) {
         // Warn if the node's credential for the service expires within `WARNING_MS`, or has
         // expired.
-        let expiry = self.near_end(now).map(|(name, time)| match (time - now) / 1_000 {
+        let expiry = self.imminent_expiry(now).map(|(name, time)| match (time - now) / 1_000 {
             ..0 => format!("{name} has expired"),
             seconds @ 0..7_200 => format!("{name} expires in {seconds} s"),
             seconds => format!("{name} expires in {} hours", seconds / 3_600),

@@ -97,11 +97,11 @@ impl Dependency {
         let Some(why) = REFUSALS.lock().find(credential, now()).map(str::to_owned) else {
             return Ok(());
         };
-        Err(self.holds_back(why))
+        Err(self.note_held_back(why))
     }
 
     /// Notes that the node's credential is not sent, because of an earlier refusal. Returns the reason.
-    pub(crate) fn holds_back(&self, why: String) -> String {
+    pub(crate) fn note_held_back(&self, why: String) -> String {
         if self.events.lock().refused.replace((why.clone(), now())).is_none() {
             tracing::warn!(service = self.service, why, "refused credentials are held back");
         }
@@ -161,7 +161,7 @@ impl Dependency {
         });
 
         let mut events = self.events.lock();
-        let has_warned = events.near_end(now()).is_some();
+        let has_warned = events.imminent_expiry(now()).is_some();
         events.expiry = expiry;
         if let Some((name, left)) = end
             && !has_warned
@@ -181,7 +181,7 @@ impl Dependency {
         let now = now();
         let (state, why) = events.state(now);
         let why = why.replace(char::is_control, " ");
-        let is_expiring = events.near_end(now).is_some();
+        let is_expiring = events.imminent_expiry(now).is_some();
         Report { service: self.service, state, why, failures: events.failures, is_expiring }
     }
 }

@@ -107,12 +107,15 @@ fn keep_file(path: &Path) {
         // Merging an empty text drops the expired entries, and returns the ledger's text.
         let text = merge("");
         if text.is_empty() && file_exists {
-            file_exists = std::fs::remove_file(path).is_err();
+            let is_removed = std::fs::remove_file(path).is_ok();
+            file_exists = !is_removed;
         } else if text != written {
             let temporary = path.with_extension("tmp");
-            file_exists |= std::fs::write(&temporary, &text)
-                .and_then(|()| std::fs::rename(&temporary, path))
-                .is_ok();
+            let writing =
+                std::fs::write(&temporary, &text).and_then(|()| std::fs::rename(&temporary, path));
+            if writing.is_ok() {
+                file_exists = true;
+            }
         }
         written = text;
 
@@ -219,12 +222,12 @@ impl Attempt {
         let account = hash(&[account.as_bytes()]);
         let mut attempt =
             Self { account, mark, versions: Vec::new(), holder: None, is_refused: false };
-        attempt.meets(version);
+        attempt.add_version(version);
         attempt
     }
 
     /// Notes a later version of the account's secret, for which the outcome holds too.
-    pub(crate) fn meets(&mut self, version: &str) {
+    pub(crate) fn add_version(&mut self, version: &str) {
         self.versions.push(hash(&[&self.account.to_be_bytes(), version.as_bytes()]));
     }
 

@@ -49,7 +49,7 @@ pub struct Endpoint {
     tls: Option<Arc<tls::Client>>,
     pub(super) proxies: Proxies,
     /// The idle keep-alive connections; none if each connection closes after its request.
-    kept: Option<IdleConnections<OpenConnection>>,
+    idle_connections: Option<IdleConnections<OpenConnection>>,
 }
 
 /// An HTTP request with any method.
@@ -133,13 +133,13 @@ impl Endpoint {
         if let Err(why) = proxies.choose(&url) {
             tracing::warn!("{why}");
         }
-        Ok(Self { url, tls, proxies, kept: None })
+        Ok(Self { url, tls, proxies, idle_connections: None })
     }
 
     /// Makes [`call`](Self::call) reuse connections. A request that fails on a reused connection is sent once more on a
     /// new one, so it must be idempotent.
     pub fn keeping_connections(self) -> Self {
-        Self { kept: Some(IdleConnections::default()), ..self }
+        Self { idle_connections: Some(IdleConnections::default()), ..self }
     }
 
     /// Disables all proxies for this endpoint.
@@ -185,10 +185,12 @@ impl Endpoint {
 
             let next = url.join(location).ok_or("the server redirects to an invalid URL")?;
             let is_same_server = next.origin().eq_ignore_ascii_case(&url.origin());
-            let may_follow = match body {
-                // Only 307 and 308 keep the method.
-                Some(_) => is_same_server && response.status >= 307,
-                None => next.is_secure == url.is_secure,
+            let is_post = body.is_some();
+            let keeps_method = matches!(response.status, 307 | 308);
+            let may_follow = if is_post {
+                is_same_server && keeps_method
+            } else {
+                next.is_secure == url.is_secure
             };
             if !may_follow {
                 return Err(format!("status {}: it has moved to {next}", response.status));
@@ -248,7 +250,7 @@ impl Endpoint {
         // goes through a tunnel in the proxy, and so is addressed to the server.
         let forwarding_proxy = if url.is_secure { None } else { proxy };
         // Connections are kept only for the endpoint's own URL, and not for that of a redirection.
-        let idle_connections = if *url == self.url { self.kept.as_ref() } else { None };
+        let idle_connections = if *url == self.url { self.idle_connections.as_ref() } else { None };
 
         if let Some(connection) = idle_connections.and_then(IdleConnections::take) {
             let request = build_request(url, message, forwarding_proxy)?;
@@ -316,10 +318,13 @@ fn build_request(
         proxy_authorization.map(|value| ("Proxy-Authorization", value)),
     ];
 
-    let defaults =
-        computed_headers.into_iter().flatten().chain(USUAL_HEADERS).filter(|(name, _)| {
-            !message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name))
-        });
+    let is_given =
+        |name: &str| message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
+    let defaults = computed_headers
+        .into_iter()
+        .flatten()
+        .chain(USUAL_HEADERS)
+        .filter(|(name, _)| !is_given(name));
     for (name, value) in defaults.chain(message.headers.iter().copied()) {
         request = request.header(name, value);
     }
@@ -384,8 +389,8 @@ async fn exchange(
         let (head, mut incoming) = response.into_parts();
 
         // Read the body, up to `answer_max` bytes.
-        let announced = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
-        let mut body = Vec::with_capacity(announced.min(answer_max).min(RESERVE_MAX));
+        let content_length = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
+        let mut body = Vec::with_capacity(content_length.min(answer_max).min(RESERVE_MAX));
         while let Some(frame) = incoming.frame().await {
             let frame =
                 frame.map_err(|error| format!("the response is truncated: {}", explain(&error)))?;
@@ -421,10 +426,10 @@ async fn exchange(
     // No reuse after an error: the server may not have read the whole request, and another address
     // of the host may do better. A 404 only says that something does not exist, so it is no error
     // here.
-    let is_fit =
+    let is_reusable =
         response.as_ref().is_ok_and(|response| response.status < 300 || response.status == 404);
     if let (Some(idle_connections), Some(connection)) = (idle_connections, connection)
-        && is_fit
+        && is_reusable
     {
         idle_connections.put((sender, connection));
     }

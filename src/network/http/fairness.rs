@@ -38,8 +38,8 @@ impl FairScheduler {
     /// active, all requests of `user` then pause for as long as that poll took.
     pub async fn take<T>(&self, user: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
-        // The state that all requests of this user share: the lock, which guards the earliest time
-        // of the next poll, and a clone of `present`, whose reference count tells who is active.
+        // All requests of a user share one `Turn`. Each `Turn` holds a clone of `present`, whose
+        // reference count thus tells how many users are active.
         let turn = self.users.get_or_insert_with(user, || Turn {
             next: Mutex::new(Instant::now()),
             _present: self.present.clone(),
@@ -64,7 +64,8 @@ impl FairScheduler {
                 let took = began.elapsed();
                 // The scheduler and this user hold two references to `present`. Any more belong to
                 // other users, who then get the thread for as long as this poll took.
-                if took >= LONG_STEP && Arc::strong_count(&self.present) > 2 {
+                let has_other_users = || Arc::strong_count(&self.present) > 2;
+                if took >= LONG_STEP && has_other_users() {
                     *next_poll_at = began + 2 * took;
                 }
                 polled.map(Some)

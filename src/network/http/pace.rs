@@ -65,13 +65,13 @@ impl Pace {
     }
 
     /// Notes that the head of a request is complete, and its handler starts.
-    pub(super) const fn handle(&mut self) {
+    pub(super) const fn begin_handling(&mut self) {
         self.phase = Phase::Handling;
         self.head_bytes = 0;
     }
 
     /// Notes that the handler has replied. The parameters are those of [`super::Reply`].
-    pub(super) fn send(&mut self, deadline: Instant, time_limit: Duration) {
+    pub(super) fn begin_sending(&mut self, deadline: Instant, time_limit: Duration) {
         self.phase = Phase::Sending { deadline, is_written: false };
         self.stall_max = time_limit.max(self.limits.piece_max);
     }
@@ -160,8 +160,8 @@ impl AsyncRead for Paced {
         // Once the request's headers exceed one read, hyper enlarges its buffer. To bound the
         // memory, the connection must first get one of a limited number of slots, which `long_head`
         // holds.
-        let is_long = self.pace.lock().head_bytes >= READ_BYTES;
-        if is_long && !self.long_head.try_grow_to(1) {
+        let has_long_head = self.pace.lock().head_bytes >= READ_BYTES;
+        if has_long_head && !self.long_head.try_grow_to(1) {
             return Poll::Ready(Err(io::Error::other(
                 "too many connections have sent long request headers",
             )));

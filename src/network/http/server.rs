@@ -222,7 +222,7 @@ async fn respond(
     pace: &Arc<Mutex<Pace>>,
     peer: &Peer,
 ) -> Result<hyper::Response<Sending>, hyper::http::Error> {
-    pace.lock().handle();
+    pace.lock().begin_handling();
 
     let (parts, incoming) = request.into_parts();
     let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
@@ -235,7 +235,7 @@ async fn respond(
 
     let upload = Upload::new(&head, incoming, limits.piece_max, peer.clone());
     let reply = handler(head, upload).await;
-    pace.lock().send(reply.deadline, reply.time_limit);
+    pace.lock().begin_sending(reply.deadline, reply.time_limit);
 
     let mut response = hyper::Response::builder().status(reply.status);
     for (name, value) in reply.headers {

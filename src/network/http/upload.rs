@@ -37,7 +37,7 @@ enum Coding {
 struct Gzip {
     /// The decompressor of the current gzip member; none between two members.
     member: Option<Decompress>,
-    packed: Bytes,
+    compressed: Bytes,
     /// Whether the last decompression call filled the output buffer, so that `member` may hold more output.
     was_full: bool,
 }
@@ -95,10 +95,10 @@ impl Upload {
         };
 
         // Fetch more compressed bytes only if the decompressor has no input and no output left.
-        // `packed` is its input. If its last call filled the output buffer, more output may follow.
-        if gzip.packed.is_empty() && !gzip.was_full {
+        // If its last call filled the output buffer, more output may follow.
+        if gzip.compressed.is_empty() && !gzip.was_full {
             match receive(&mut self.incoming).await? {
-                Some(packed) => gzip.packed = packed,
+                Some(compressed) => gzip.compressed = compressed,
                 // Gzip data is a sequence of compressed streams, called members. The body may end
                 // between two members, but not within one.
                 None if gzip.member.is_none() => return Ok(None),
@@ -154,16 +154,17 @@ impl Upload {
         bytes_max: usize,
         time_max: Duration,
     ) -> Result<Vec<u8>, Unread> {
-        // `announced` is the `Content-Length`, or 0 if the request has none.
-        let announced = usize::try_from(self.incoming.size_hint().lower()).unwrap_or(usize::MAX);
-        if announced > bytes_max {
+        // This is 0 if the request has no `Content-Length`.
+        let content_length =
+            usize::try_from(self.incoming.size_hint().lower()).unwrap_or(usize::MAX);
+        if content_length > bytes_max {
             // Read and drop some of the body, so that a client that is still sending gets the refusal.
             self.discard(2 * bytes_max, REFUSED_MAX).await;
             return Err(Unread::TooLong);
         }
 
         // The size of a compressed body says nothing about the memory that it needs.
-        let expected_bytes = if matches!(self.coding, Coding::Plain) { announced } else { 0 };
+        let expected_bytes = if matches!(self.coding, Coding::Plain) { content_length } else { 0 };
         timeout(time_max, reservation.wait_for(expected_bytes)).await.map_err(|_| Unread::Busy)?;
 
         let reading = async {
@@ -217,17 +218,17 @@ async fn receive(incoming: &mut Incoming) -> Result<Option<Bytes>, Unread> {
 impl Gzip {
     /// Decompresses up to [`UNPACKED_BYTES`] from the received bytes. The result may be empty.
     fn unpack(&mut self) -> Result<Bytes, Unread> {
-        if self.member.is_none() && self.packed.is_empty() {
+        if self.member.is_none() && self.compressed.is_empty() {
             return Ok(Bytes::new());
         }
 
         let member = self.member.get_or_insert_with(|| Decompress::new_gzip(WINDOW_BITS));
         let read_before = member.total_in();
         let mut unpacked = Vec::with_capacity(UNPACKED_BYTES);
-        let status = member.decompress_vec(&self.packed, &mut unpacked, FlushDecompress::None);
+        let status = member.decompress_vec(&self.compressed, &mut unpacked, FlushDecompress::None);
         let has_ended = status.map_err(|_| NOT_GZIP)? == Status::StreamEnd;
 
-        self.packed.advance((member.total_in() - read_before) as usize);
+        self.compressed.advance((member.total_in() - read_before) as usize);
         self.was_full = !has_ended && unpacked.len() == unpacked.capacity();
         if has_ended {
             self.member = None;

@@ -314,11 +314,11 @@ impl Service {
             return Err(format!("{} shows the ticket of {client}", authenticator.client).into());
         }
 
-        let late_ms = now_ms.saturating_sub(authenticator.time_ms);
-        if late_ms.abs() > skew_ms {
+        let clock_difference_ms = now_ms.saturating_sub(authenticator.time_ms);
+        if clock_difference_ms.abs() > skew_ms {
             return Err(format!(
                 "the clocks of {client} and of this node are {} s apart",
-                late_ms / 1000
+                clock_difference_ms / 1000
             )
             .into());
         }
@@ -332,11 +332,12 @@ impl Service {
         // Look the authenticator up among those seen lately, and add it. It is remembered for twice
         // the allowed skew, because a timestamp that is ahead by the skew passes the check above
         // for that long.
+        let remembered_ms = 2 * skew_ms;
         let seen = self.replays.lock().check(
             &client.to_string(),
             request.authenticator.bytes,
             now_ms,
-            2 * skew_ms,
+            remembered_ms,
         );
         match seen {
             Ok(()) => Ok((authenticator, key)),
@@ -345,8 +346,7 @@ impl Service {
             }
             Err(Refusal::TooMany) => Err(Rejection::temporary(format!(
                 "too many requests of {client} within {} s",
-                // The time for which requests are remembered: twice the skew, in seconds.
-                skew_ms / 500
+                remembered_ms / 1000
             ))),
         }
     }

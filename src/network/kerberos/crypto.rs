@@ -223,8 +223,8 @@ impl Key {
     /// is Kerberos' number for the kind of message. `None` if the key is wrong or the data was modified.
     pub(super) fn decrypt(&self, usage: u32, sealed: &[u8]) -> Option<Vec<u8>> {
         let length = sealed.len().checked_sub(self.encryption.checksum_length())?;
-        let (sealed, checksum) = sealed.split_at(length);
-        if sealed.len() < BLOCK {
+        let (cipher_text, checksum) = sealed.split_at(length);
+        if cipher_text.len() < BLOCK {
             return None;
         }
 
@@ -238,17 +238,17 @@ impl Key {
         // initialization vector, which is a block of zeros, and the cipher text.
         let mut plain = match self.encryption {
             Encryption::Aes128Sha1 | Encryption::Aes256Sha1 => {
-                let plain = cipher.decrypt_all(sealed);
+                let plain = cipher.decrypt_all(cipher_text);
                 if !is_intact(&[&plain]) {
                     return None;
                 }
                 plain
             }
-            _ => {
-                if !is_intact(&[&[0; BLOCK], sealed]) {
+            Encryption::Aes128Sha256 | Encryption::Aes256Sha384 => {
+                if !is_intact(&[&[0; BLOCK], cipher_text]) {
                     return None;
                 }
-                cipher.decrypt_all(sealed)
+                cipher.decrypt_all(cipher_text)
             }
         };
 

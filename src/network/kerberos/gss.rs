@@ -93,13 +93,14 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
         return None;
     };
     // A token in the wrong direction could be our own, sent back to us.
-    if (flags & FROM_ACCEPTOR != 0) != (sender == Sender::Acceptor) || body.is_empty() {
+    let claimed_sender =
+        if flags & FROM_ACCEPTOR != 0 { Sender::Acceptor } else { Sender::Initiator };
+    if claimed_sender != sender || body.is_empty() {
         return None;
     }
 
-    // `extra` counts the filler bytes of an encrypted message. `rotated` says how far the sender has
-    // rotated the body to the right. The header was protected with a rotation of zero.
-    let extra = usize::from(u16::from_be_bytes([extra_high, extra_low]));
+    // The sender has rotated the body to the right after protecting it. Undo that, and set the
+    // header's count of the rotation back to zero, as it was then.
     let rotated = usize::from(u16::from_be_bytes([rotated_high, rotated_low]));
     let mut body = body.to_vec();
     let length = body.len();
@@ -110,15 +111,17 @@ pub(super) fn unwrap(key: &Key, sender: Sender, token: &[u8]) -> Option<Vec<u8>>
     if flags & ENCRYPTED != 0 {
         let mut message = key.decrypt(sender.usage(), &body)?;
         // The message ends with filler bytes and a copy of the header.
+        let filler_bytes = usize::from(u16::from_be_bytes([extra_high, extra_low]));
         let end = message.len().checked_sub(HEADER)?;
         if message[end..] != header {
             return None;
         }
-        message.truncate(end.checked_sub(extra)?);
+        message.truncate(end.checked_sub(filler_bytes)?);
         return Some(message);
     }
 
-    // The checksum covers the header without the checksum's length.
+    // Without encryption, the header's first count is the length of the checksum. It was zero when
+    // the checksum was computed.
     header[4..6].fill(0);
     let (message, checksum) = body.split_at(length.checked_sub(key.checksum_length())?);
     key.verify(sender.usage(), &[message, &header], checksum).then(|| message.to_vec())

@@ -38,18 +38,18 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     };
 
     let mut entries = Vec::new();
-    while let Some((length, remainder)) = rest.split_first_chunk() {
+    while let Some((length, after)) = rest.split_first_chunk() {
         let length = i32::from_be_bytes(*length);
         // A negative length tells that the entry was deleted.
         let size = usize::try_from(length.unsigned_abs()).map_err(|_| "it is damaged")?;
         if size == 0 {
             break;
         }
-        let (entry, remainder) = remainder.split_at_checked(size).ok_or("it is cut off")?;
+        let (entry, after) = after.split_at_checked(size).ok_or("it is cut off")?;
         if length > 0 {
             entries.push(parse_entry(Fields(entry)).ok_or("it has a damaged entry")?);
         }
-        rest = remainder;
+        rest = after;
     }
     Ok(entries)
 }
@@ -160,7 +160,8 @@ fn open(entries: &[Entry], principal: &Principal, ticket: &Sealed<'_>) -> Result
     // send no version, or only its last byte. `usable` has put the newest first, and the sort is
     // stable.
     let ticket_version = ticket.key_version.unwrap_or_default();
-    keys.sort_by_key(|(version, _)| i64::from(*version) != ticket_version);
+    let is_other_version = |version| i64::from(version) != ticket_version;
+    keys.sort_by_key(|(version, _)| is_other_version(*version));
     for (_, key) in keys.iter().take(TRIED_KEYS_MAX) {
         if let Some(content) = ticket.open(key, usage::TICKET) {
             return Ok(content);

@@ -121,7 +121,7 @@ impl Krb5Conf {
         include: &mut dyn FnMut(&mut Self, &str, &Path) -> Result<(), String>,
     ) -> Result<(), String> {
         // The current section, and the names of the blocks that are open within it.
-        let mut names: Vec<String> = Vec::new();
+        let mut open_names: Vec<String> = Vec::new();
         let mut lines = text
             .lines()
             .map(str::trim)
@@ -130,37 +130,37 @@ impl Krb5Conf {
             .peekable();
 
         while let Some((number, line)) = lines.next() {
-            let wrong = || format!("line {} is wrong", number + 1);
+            let syntax_error = || format!("line {} is wrong", number + 1);
             if let Some((directive @ ("include" | "includedir"), path)) =
                 line.split_once(char::is_whitespace)
             {
                 include(self, directive, Path::new(path.trim()))?;
             } else if let Some(section) = line.strip_prefix('[') {
-                let (section, _) = section.split_once(']').ok_or_else(wrong)?;
-                names = vec![section.trim().to_lowercase()];
-            } else if names.is_empty() {
+                let (section, _) = section.split_once(']').ok_or_else(syntax_error)?;
+                open_names = vec![section.trim().to_lowercase()];
+            } else if open_names.is_empty() {
                 // Lines before the first section are skipped, as in Java and MIT's library.
             } else if line.starts_with('}') {
                 // Only the section is open, so there is no block to close.
-                if names.len() < 2 {
-                    return Err(wrong());
+                if open_names.len() < 2 {
+                    return Err(syntax_error());
                 }
-                names.pop();
+                open_names.pop();
             } else if let Some((name, value)) = line.split_once('=') {
                 // A star forbids later files to add values. It can be ignored, because the first value wins anyway.
-                names.push(name.trim().trim_end_matches('*').to_owned());
+                open_names.push(name.trim().trim_end_matches('*').to_owned());
                 let value = value.trim();
                 // The brace that opens a block may stand on the next line.
                 let opens_block = is_opening_brace(value)
                     || (value.is_empty()
                         && lines.next_if(|(_, next)| is_opening_brace(next)).is_some());
                 if !opens_block {
-                    self.values.push((names.clone(), unquoted(value).to_owned()));
-                    names.pop();
+                    self.values.push((open_names.clone(), unquoted(value).to_owned()));
+                    open_names.pop();
                 }
             } else if !line.starts_with("module ") {
                 // A `module` directive, which loads a plug-in, is ignored. Any other line is an error.
-                return Err(wrong());
+                return Err(syntax_error());
             }
         }
         Ok(())

@@ -292,53 +292,56 @@ impl Login {
             may_be_referred: false,
         };
 
-        let failed = |cause: String| format!("{user} cannot log in: {cause}");
+        let login_error = |cause: String| format!("{user} cannot log in: {cause}");
         // `admit` fails if the KDC has refused these keys lately. It knows them by a hash.
-        let credential = Fingerprint::new(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
-        self.dependency.admit(credential).map_err(failed)?;
+        let fingerprint = Fingerprint::new(&keys.iter().map(Key::bytes).collect::<Vec<_>>());
+        self.dependency.admit(fingerprint).map_err(login_error)?;
 
-        let unproven = request.login(None, now_ms);
-        let kdc_encryptions = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
-            Ok(ticket) => return Ok(ticket),
-            Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
-            Err(refusal) => return Err(failed(refusal.to_string())),
-        };
+        let no_preauth_key = None;
+        let without_preauth = request.login(no_preauth_key, now_ms);
+        let kdc_encryptions =
+            match self.ask(&user.realm, &without_preauth, &keys).await.map_err(login_error)? {
+                Ok(ticket) => return Ok(ticket),
+                Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
+                Err(refusal) => return Err(login_error(refusal.to_string())),
+            };
 
         // A keytab may have key types that the account lacks, and trying one after the other could
         // lock the account. So pick one key, of a type that the KDC has named in its refusal.
         let preferred_key = kdc_encryptions
             .iter()
             .find_map(|number| keys.iter().find(|key| key.encryption().number() == *number));
-        let proven = request.login(preferred_key.or(keys.first()), now_ms);
+        let with_preauth = request.login(preferred_key.or(keys.first()), now_ms);
 
         // A node has several logins with one keytab. They pre-authenticate one after the other, and
         // each checks again whether the keys were refused while it waited for the lock.
         static PROVING: Mutex<()> = Mutex::const_new(());
         let _turn = PROVING.lock().await;
-        self.dependency.admit(credential).map_err(failed)?;
+        self.dependency.admit(fingerprint).map_err(login_error)?;
 
         // Check whether any node has had these keys refused. An `Attempt` could also ask the
         // controller to let only one node try at a time. This one does not, because the connection
         // to the controller may need this very login.
         let secret = keys.iter().flat_map(Key::bytes).copied().collect::<Vec<_>>();
-        let mut attempt = Attempt::new(&format!("kerberos {user}"), "", &secret);
+        let secret_version = "";
+        let mut attempt = Attempt::new(&format!("kerberos {user}"), secret_version, &secret);
         if attempt.is_held_back() {
-            return Err(failed(
-                self.dependency.holds_back("the KDC has refused these keys".to_owned()),
+            return Err(login_error(
+                self.dependency.note_held_back("the KDC has refused these keys".to_owned()),
             ));
         }
 
-        let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
+        let reply = self.ask(&user.realm, &with_preauth, &keys).await.map_err(login_error)?;
         match &reply {
             Ok(_) => attempt.accepted(),
             Err(refusal) if refusal.code == Refusal::WRONG_KEY => {
                 // When `attempt` is dropped, this flag adds the refusal to the cluster's record.
                 attempt.is_refused = true;
-                self.dependency.refused(credential, LOCKING_PAUSE, &refusal.to_string());
+                self.dependency.refused(fingerprint, LOCKING_PAUSE, &refusal.to_string());
             }
             Err(_) => {}
         }
-        reply.map_err(|refusal| failed(refusal.to_string()))
+        reply.map_err(|refusal| login_error(refusal.to_string()))
     }
 
     /// Reads the ticket-granting ticket from `cache`, and has it renewed if it ends soon and that is

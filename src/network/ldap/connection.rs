@@ -52,7 +52,7 @@ pub(super) struct Connection {
     /// Set when a search refers to another server.
     pub(super) was_referred: bool,
     /// The remaining time of the last bind's password, if the server has warned of its end.
-    pub(super) password_lasts: Option<Duration>,
+    pub(super) password_time_left: Option<Duration>,
 }
 
 fn outage(error: impl std::fmt::Display) -> Trouble {
@@ -83,7 +83,7 @@ impl Connection {
             message_id: 0,
             is_binding: false,
             was_referred: false,
-            password_lasts: None,
+            password_time_left: None,
         };
 
         if settings.start_tls && !server.has_tls {
@@ -135,7 +135,7 @@ impl Connection {
         loop {
             // The decoder drops the warning about the password's expiry, so it is read beforehand.
             if self.is_binding {
-                self.password_lasts = expiry::in_response(&self.received);
+                self.password_time_left = expiry::in_response(&self.received);
             }
             if !self.received.is_empty()
                 && let Some(message) = self.codec.decode(&mut self.received).map_err(outage)?
@@ -268,7 +268,10 @@ impl Connection {
                     // entries may be missing. Referrals to the directory's system partitions are
                     // harmless.
                     let target = target.uris.concat().to_lowercase();
-                    self.was_referred |= !SYSTEM_PARTS.iter().any(|part| target.contains(part));
+                    let is_harmless = SYSTEM_PARTS.iter().any(|part| target.contains(part));
+                    if !is_harmless {
+                        self.was_referred = true;
+                    }
                     continue;
                 }
                 LdapOp::SearchResultDone(result) => result.code,

@@ -77,10 +77,17 @@ struct Passwords {
     /// The last right password, and when it was confirmed. Locked during a bind, so that a client
     /// with many connections does not lock its account.
     right: tokio::sync::Mutex<Option<(Fingerprint, Instant)>>,
-    /// The wrong passwords, and the version of the user's password at that time.
-    wrong: Mutex<(Refusals, Option<String>)>,
+    wrong: Mutex<WrongPasswords>,
     /// The version in the latest answer, which other nodes see too.
     version: Mutex<String>,
+}
+
+/// The passwords of a user that the directory has refused lately.
+#[derive(Default)]
+struct WrongPasswords {
+    refusals: Refusals,
+    /// The version of the user's password at that time.
+    version: Option<String>,
 }
 
 impl Passwords {
@@ -88,8 +95,9 @@ impl Passwords {
     fn note_version(&self, password: &Password) {
         *self.version.lock() = password.version.clone().unwrap_or_default();
         let mut wrong = self.wrong.lock();
-        if password.version.is_some() && password.version != wrong.1 {
-            *wrong = (Refusals::default(), password.version.clone());
+        if password.version.is_some() && password.version != wrong.version {
+            let version = password.version.clone();
+            *wrong = WrongPasswords { refusals: Refusals::default(), version };
         }
     }
 }
@@ -199,15 +207,14 @@ impl Directory {
         reusable: &mut Option<Connection>,
         name: &str,
     ) -> Result<Answer, Trouble> {
-        // Each `attempts.for_searches()` connects to the next server that has not been tried, and
-        // binds as the node's own account. `unusable` keeps the reason if a server's answer was of
-        // no use.
+        // Each connection from `attempts` goes to the next server that has not been tried, and is
+        // bound as the node's own account.
         let mut attempts = self.servers.attempts(&self.settings);
-        let mut unusable = None;
+        let mut why_unusable = None;
         loop {
             let mut connection = match reusable.take() {
                 Some(connection) => connection,
-                None => match (attempts.for_searches().await, &unusable) {
+                None => match (attempts.connect_for_searches().await, &why_unusable) {
                     // No further connection can be made. Report the unusable answer of an earlier
                     // server, which says more than the failure to connect.
                     (Err(_), Some(why)) => return Err(attempts.give_up(String::clone(why))),
@@ -219,7 +226,7 @@ impl Directory {
             match outcome.inspect_err(|trouble| self.servers.dependency.failed(trouble.text())) {
                 Err(Trouble::Outage(why)) => attempts.errors.push(why),
                 // Try the next server: this one may lack the search base while it is being restored.
-                Err(Trouble::Unusable(why)) => unusable = Some(why),
+                Err(Trouble::Unusable(why)) => why_unusable = Some(why),
                 outcome => {
                     *reusable = outcome.is_ok().then_some(connection);
                     return outcome;
@@ -369,79 +376,81 @@ impl Directory {
         name: &str,
         password: &str,
     ) -> Result<bool, Failure> {
-        // `entry` is the user's distinguished name. This fails for an unknown or barred user.
-        let entry = bind_name(&cached.entry, name)?;
+        // This fails for an unknown or barred user.
+        let distinguished_name = bind_name(&cached.entry, name)?;
         let passwords = &cached.passwords;
         // The lock on the last right password also lets only one check of this user run at a time.
         let last_right = in_time(async { Ok(passwords.right.lock().await) }).await;
         let mut last_right = last_right.map_err(|trouble| no_answer(name, &trouble))?;
 
         // `age` is the time since this password was confirmed, if it is the last right one.
-        let credential = Fingerprint::new(&[entry, password]);
+        let fingerprint = Fingerprint::new(&[distinguished_name, password]);
         let age =
-            last_right.filter(|(same, _)| *same == credential).map(|(_, time)| time.elapsed());
+            last_right.filter(|(same, _)| *same == fingerprint).map(|(_, time)| time.elapsed());
+        let was_right = age.is_some();
         let Settings { refresh, retry_timeout, .. } = self.settings;
         if age.is_some_and(|age| age < refresh) {
             return Ok(true);
         }
-        if passwords.wrong.lock().0.find(credential, dependency::now()).is_some() {
+        if passwords.wrong.lock().refusals.find(fingerprint, dependency::now()).is_some() {
             return Ok(false);
         }
 
         // Only one node of the cluster binds as this user at a time, so wait for the others: they
         // may be about to learn that the password is wrong. There is no wait during an outage of
         // the directory.
-        let account_name = format!("ldap {}", entry.to_lowercase());
+        let account_name = format!("ldap {}", distinguished_name.to_lowercase());
         let mut attempt =
             Attempt::new(&account_name, &passwords.version.lock(), password.as_bytes());
-        if self.servers.check().is_ok() {
+        let is_reachable = self.servers.check().is_ok();
+        if is_reachable {
             attempt.wait_for_turn().await;
         }
         if attempt.is_held_back() {
-            // The password that was right has been refused on another node since.
-            if age.is_some() {
+            // Another node has had this password refused, so it no longer counts as right.
+            if was_right {
                 *last_right = None;
             }
             return Ok(false);
         }
 
-        let bound = match in_time(self.bind(entry, password)).await {
+        let bind_result = match in_time(self.bind(distinguished_name, password)).await {
             // The directory is away, but has confirmed this password recently enough.
             Err(_) if age.is_some_and(|age| age < retry_timeout) => return Ok(true),
-            bound => bound.map_err(|trouble| no_answer(name, &trouble))?,
+            bind_result => bind_result.map_err(|trouble| no_answer(name, &trouble))?,
         };
 
-        if bound == Bind::Right {
-            *last_right = Some((credential, Instant::now()));
+        if bind_result == Bind::Right {
+            *last_right = Some((fingerprint, Instant::now()));
             return Ok(true);
         }
-        // `age` is set only for the last right password, which the directory has now refused.
-        if age.is_some() {
+        if was_right {
             *last_right = None;
         }
 
         // Hold the password back at once, because the client may leave during the search below.
         let hold_back =
-            |pause| passwords.wrong.lock().0.add(credential, "", pause, dependency::now());
+            |pause| passwords.wrong.lock().refusals.add(fingerprint, "", pause, dependency::now());
         hold_back(LOCKING_PAUSE);
 
         // A failed bind does not prove the password wrong if the account is locked for a while, or
         // if its entry has moved. Then the password is held back only for one refresh interval, and
         // only on this node. Otherwise `is_refused` makes `attempt` tell all nodes when it is
         // dropped.
-        attempt.is_refused = bound == Bind::Wrong;
+        attempt.is_refused = bind_result == Bind::Wrong;
         if let Ok((latest, password_state)) = self.ask(&cached.entry.name).await {
-            attempt.is_refused &=
-                !password_state.is_locked && bind_name(&latest, name) == Ok(entry);
+            if password_state.is_locked || bind_name(&latest, name) != Ok(distinguished_name) {
+                attempt.is_refused = false;
+            }
             // The nodes record refusals per version of the user's password. Record this one for the
             // version that the directory has just reported, too.
-            attempt.meets(password_state.version.as_deref().unwrap_or_default());
+            attempt.add_version(password_state.version.as_deref().unwrap_or_default());
             self.store(&cached.entry.name, (latest, password_state))?;
         }
 
         let refresh_ms = refresh.as_millis() as i64;
-        let short = Backoff::new(refresh_ms, refresh_ms);
-        hold_back(if attempt.is_refused { LOCKING_PAUSE } else { short });
+        let short_pause = Backoff::new(refresh_ms, refresh_ms);
+        hold_back(if attempt.is_refused { LOCKING_PAUSE } else { short_pause });
         Ok(false)
     }
 
@@ -472,7 +481,8 @@ impl Directory {
         }
 
         let login_groups = user.groups();
-        let groups = if entry.distinguished_name.is_some() && entry.name == name {
+        let is_own_entry = entry.distinguished_name.is_some() && entry.name == name;
+        let groups = if is_own_entry {
             let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
             let groups = Groups::new(names).map_err(refusal)?;
             // "Partial" marks a list from which groups may be missing. The user could be in any
@@ -537,20 +547,19 @@ impl Directory {
         // refused. Logins do not wait for the directory during an outage, so look for its end here.
         let mut connection = None;
         if self.servers.is_troubled() {
-            connection = self.servers.attempts(&self.settings).for_searches().await.ok();
+            connection = self.servers.attempts(&self.settings).connect_for_searches().await.ok();
         }
 
-        // Keep the servers' health up to date with a connection that sends no password, and so
-        // cannot help to lock the node's account. That is needed in two cases:
-        // - The account is refused and the servers were away too. While its password is held back,
-        //   the attempt above does not connect, and would not notice that they are back.
-        // - No answer is due, so nothing else would contact them. Once per refresh interval is
-        //   enough.
-        let is_held_back = self.servers.dependency.is_refusing() && self.servers.check().is_err();
-        if is_held_back
-            || (due.is_empty()
-                && last_probe.is_none_or(|time| time.elapsed() >= self.settings.refresh))
-        {
+        // While the password of the node's account is held back, the attempt above does not
+        // connect. So it would not notice the end of an outage.
+        let is_refused_in_outage =
+            self.servers.dependency.is_refusing() && self.servers.check().is_err();
+        // If no answer is due, nothing else contacts the servers.
+        let is_idle_for_long =
+            due.is_empty() && last_probe.is_none_or(|time| time.elapsed() >= self.settings.refresh);
+        if is_refused_in_outage || is_idle_for_long {
+            // Check the servers' health with a connection that sends no password, and so cannot
+            // help to lock the account.
             *last_probe = Some(Instant::now());
             drop(self.servers.attempts(&self.settings).connect(None).await);
         }
@@ -574,12 +583,12 @@ impl Directory {
                 times.confirmed = Instant::now();
                 times.retry_at = None;
             }
-            Ok(answer) => {
+            Ok((entry, password)) => {
                 tracing::info!(user = name, "a user has changed in the directory; its logins end");
                 // Storing the new answer ends the lease of the old one. A barred user is dropped
                 // from the cache instead, and so is looked up at each login and is back once the
                 // bar is lifted.
-                if answer.0.bar.is_some() || self.store(name, answer).is_err() {
+                if entry.bar.is_some() || self.store(name, (entry, password)).is_err() {
                     self.end(name, cached);
                 }
             }
@@ -599,7 +608,8 @@ impl Directory {
             // other users, and warn only the first time.
             Err(Trouble::Outage(why)) => {
                 let retry_at = Instant::now() + self.settings.refresh / 4;
-                if cached.times.lock().retry_at.replace(retry_at).is_none() {
+                let is_first_failure = cached.times.lock().retry_at.replace(retry_at).is_none();
+                if is_first_failure {
                     tracing::warn!(
                         user = name,
                         why,

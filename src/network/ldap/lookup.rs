@@ -130,14 +130,15 @@ pub(super) async fn user(
 ) -> Result<(Entry, Password), Trouble> {
     let attribute = &settings.users.name_attribute;
     let filter = settings.users.filter.as_ref();
-    let named = LdapFilter::Equality(attribute.clone(), name.to_owned());
+    let has_name = LdapFilter::Equality(attribute.clone(), name.to_owned());
     // The attributes, under the names that various servers use, that tell whether the account is
     // disabled or locked, when its password changed, and which its primary group is.
     let attributes =
         [&STATES[..], &VERSIONS, &FAILURES, &[SID, PRIMARY_GROUP, MODIFIED, FLAGS_NOW]].concat();
     let users = &settings.users;
-    let mut matches =
-        connection.search(users, settings.page_size, &[Some(&named), filter], &attributes).await?;
+    let mut matches = connection
+        .search(users, settings.page_size, &[Some(&has_name), filter], &attributes)
+        .await?;
 
     let mut user = Entry { name: name.to_owned(), ..Entry::default() };
     let password = matches.first().map(Password::from_entry).unwrap_or_default();
@@ -146,8 +147,9 @@ pub(super) async fn user(
         // password, but may still do so with an OAuth token. Find the entry without the filter,
         // only to look up its groups below, so that the ACLs that deny those groups still apply.
         [] if filter.is_some() && settings.groups.is_some() => {
-            matches =
-                connection.search(users, settings.page_size, &[Some(&named)], &attributes).await?;
+            matches = connection
+                .search(users, settings.page_size, &[Some(&has_name)], &attributes)
+                .await?;
         }
         [] => {}
         [entry] => match values(entry, attribute)?[..] {
@@ -192,18 +194,18 @@ async fn groups(
         .iter()
         .map(|entry| entry.dn.clone())
         .chain(settings.members.values(name))
-        .map(|value| listing(settings, value))
+        .map(|value| lists_member(settings, value))
         .chain(primary.map(|sid| LdapFilter::Equality(SID.to_owned(), sid)))
         .collect();
 
     // The settings may have a filter for groups. First try the complete search, which also follows
-    // nesting through groups outside that filter. `gap` is the reason why groups may be missing.
+    // nesting through groups outside that filter.
     connection.was_referred = false;
     let follows_any_group = true;
     let complete =
         collect_nested_groups(connection, settings, search, direct.clone(), follows_any_group)
             .await;
-    let (groups, mut gap) = match complete {
+    let (groups, mut why_incomplete) = match complete {
         // The filter may be there because users have too many groups, so try again within it.
         Err(Trouble::Unusable(why)) if search.filter.is_some() => {
             let follows_any_group = false;
@@ -217,12 +219,12 @@ async fn groups(
 
     // A search has met a referral to another server. Referrals are never followed, which leaves a
     // gap if the operator has asked for them, and so counts on the groups there.
-    if connection.was_referred && settings.minds_referrals {
-        gap =
+    if connection.was_referred && settings.wants_referrals {
+        why_incomplete =
             Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
     }
 
-    let Some(why) = gap else { return Ok(groups) };
+    let Some(why) = why_incomplete else { return Ok(groups) };
     if WARNINGS.passes() {
         tracing::warn!(
             user = name,
@@ -234,7 +236,7 @@ async fn groups(
 }
 
 /// The condition for the groups that list a member.
-fn listing(settings: &Settings, member: String) -> LdapFilter {
+fn lists_member(settings: &Settings, member: String) -> LdapFilter {
     LdapFilter::Equality(settings.members.attribute.clone(), member)
 }
 
@@ -273,7 +275,7 @@ async fn collect_nested_groups(
         }
         for group in matches {
             if seen.insert(group.dn.clone()) {
-                pending.push(listing(settings, group.dn));
+                pending.push(lists_member(settings, group.dn));
             }
         }
         if seen.len() > GROUPS_MAX {

@@ -98,7 +98,7 @@ impl Attempts<'_> {
         let dependency = &self.servers.dependency;
         dependency.admit(account.fingerprint).map_err(Trouble::Refused)?;
         if account.attempt().is_held_back() {
-            Err(Trouble::Refused(dependency.holds_back(refusal(account.name))))
+            Err(Trouble::Refused(dependency.note_held_back(refusal(account.name))))
         } else {
             Ok(())
         }
@@ -115,11 +115,11 @@ impl Attempts<'_> {
     ///
     /// The account's password may have been rotated. So if it is refused, this tries once more,
     /// with the setting's latest value.
-    pub(super) async fn for_searches(&mut self) -> Result<Connection, Trouble> {
+    pub(super) async fn connect_for_searches(&mut self) -> Result<Connection, Trouble> {
         let Some((name, secret)) = &self.settings.account else { return self.connect(None).await };
         let dependency = &self.servers.dependency;
         let first_server = self.tried;
-        let mut is_first = true;
+        let mut may_retry = true;
         loop {
             // While the directory refuses the password, `value` reads the setting again.
             let password = secret.value(dependency).await;
@@ -140,8 +140,8 @@ impl Attempts<'_> {
 
             match outcome {
                 // The setting may have the new password already. Retry once, from the same server.
-                Err(Trouble::Refused(_)) if is_first => {
-                    is_first = false;
+                Err(Trouble::Refused(_)) if may_retry => {
+                    may_retry = false;
                     self.tried = first_server;
                 }
                 outcome => return outcome,
@@ -184,7 +184,8 @@ impl Attempts<'_> {
         let why = self.errors.join("; ");
         if !self.has_connected {
             self.servers.dependency.unavailable(&why);
-            if self.servers.outage.lock().replace(why.clone()).is_none() {
+            let is_new_outage = self.servers.outage.lock().replace(why.clone()).is_none();
+            if is_new_outage {
                 tracing::warn!(why, "the directory does not answer; its last answers still count");
             }
         }
@@ -205,8 +206,8 @@ impl Attempts<'_> {
 
         // Failed binds lock the account, so only one bind runs at a time: the lock orders those of
         // this node, and `wait_for_turn` those of the cluster. Then check that none of the earlier
-        // ones got this password refused. The lock also guards the time of the last look at the
-        // expiry.
+        // ones got this password refused. The value in the lock says for which password the expiry
+        // was last looked up, and when.
         let mut expiry_looked_up = self.servers.binding.lock().await;
         let mut attempt = account.attempt();
         attempt.wait_for_turn().await;
@@ -223,10 +224,10 @@ impl Attempts<'_> {
                 });
                 if !is_expiry_known {
                     *expiry_looked_up = Some((credential, Instant::now()));
-                    let left = match connection.password_lasts {
+                    let left = match connection.password_time_left {
                         // The response to the bind did not tell, so read the account's entry.
                         None => expiry::in_entry(&mut connection, self.settings, name).await,
-                        told => told,
+                        Some(time_left) => Some(time_left),
                     };
                     dependency.expires(left.map(|left| (PASSWORD, left)));
                 }

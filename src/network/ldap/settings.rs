@@ -48,7 +48,7 @@ pub(super) struct Settings {
     pub(super) groups: Option<Search>,
     pub(super) members: Members,
     /// Whether the settings count on the groups behind referrals.
-    pub(super) minds_referrals: bool,
+    pub(super) wants_referrals: bool,
     pub(super) page_size: i64,
     pub(super) refresh: Duration,
     pub(super) retry_timeout: Duration,
@@ -187,7 +187,7 @@ impl Settings {
                 unread.text("group.member.attribute", "member"),
                 pattern.as_deref(),
             )?,
-            minds_referrals: !unread
+            wants_referrals: !unread
                 .text("java.naming.referral", "ignore")
                 .eq_ignore_ascii_case("ignore"),
             page_size: unread.number("search.page.size", 100)?.into(),

@@ -27,9 +27,10 @@ pub fn check_change(
     let old = old.and_then(|old| read(old).ok()).unwrap_or_default();
     let (Some(old), Some(new)) = (plain(&old), plain(&new)) else { return Ok(()) };
     // `admits(server, client)` tells whether a node with the first module accepts a node with the
-    // second. During the change, old and new nodes must accept each other's logins. The change is
-    // also allowed if nodes could not log in to each other with the old users either.
-    if !admits(old, old) || (admits(new, old) && admits(old, new)) {
+    // second. The change breaks nothing if nodes cannot log in to each other with the old users.
+    let has_worked = admits(old, old);
+    let accept_each_other = admits(new, old) && admits(old, new);
+    if !has_worked || accept_each_other {
         return Ok(());
     }
     Err("nodes with the old users and nodes with the new ones could not log in to each other. First add a second user \

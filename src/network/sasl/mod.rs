@@ -399,15 +399,15 @@ impl Exchange {
 
             State::ScramFirst(mechanism, keys) => {
                 match keys.first(mechanism, message, users, now_ms) {
-                    Ok((begun, challenge)) => {
-                        self.state = State::ScramLast(mechanism, Box::new(begun));
+                    Ok((pending, challenge)) => {
+                        self.state = State::ScramLast(mechanism, Box::new(pending));
                         Ok(Step::Challenge(challenge))
                     }
                     Err(refusal) => Err(refusal),
                 }
             }
-            State::ScramLast(mechanism, begun) => begun
-                .last(mechanism, message)
+            State::ScramLast(mechanism, pending) => pending
+                .check_proof(mechanism, message)
                 .map(|(identity, message)| Step::Done { message, identity }),
 
             State::OAuth(validator) => self.check_token(&validator, message, now_ms),

@@ -95,13 +95,13 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
 
 /// Whether `name` is within `limit`, a constraint of the same kind. `None` if that cannot be decided.
 ///
-/// `in_part` matters for a wildcard name, which stands for many hosts. It is set for exclusions,
-/// where it is enough that one of those hosts is within the limit. For a permission, all of them
-/// must be.
-fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
+/// `overlap_suffices` matters for a wildcard name, which stands for many hosts. If the constraint
+/// excludes names, it is enough that one of those hosts is within it. If it permits names, all must
+/// be.
+fn is_within(name: &Element<'_>, limit: &[u8], overlap_suffices: bool) -> Option<bool> {
     let text = |bytes: &[u8]| Some(std::str::from_utf8(bytes).ok()?.to_ascii_lowercase());
     Some(match name.tag {
-        DNS => is_in_domain(&text(name.content)?, &text(limit)?, in_part),
+        DNS => is_in_domain(&text(name.content)?, &text(limit)?, overlap_suffices),
         EMAIL => {
             let address = text(name.content)?;
             let limit = text(limit)?;

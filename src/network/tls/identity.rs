@@ -191,8 +191,8 @@ fn own_certificate(
     if let Some(key) = signing_key {
         for (index, bytes) in certificates.iter().enumerate() {
             let certificate = read(bytes)?;
+            // A kind of key that cannot tell its public half is taken to match.
             let is_match = key
-                // A kind of key that cannot tell its public half is taken to match.
                 .public_key()
                 .is_none_or(|public| public.as_ref() == certificate.public_key.whole);
             if is_match {
@@ -227,21 +227,21 @@ fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Op
     let private_version = private.read(der::INTEGER)?;
     let number = der::significant(private.read(der::OCTET_STRING)?.content);
 
-    let mut public = certificate.public_key.inside();
-    let curve = public.read(der::SEQUENCE)?;
-    let public = public.read(der::BIT_STRING)?;
+    let mut public_parts = certificate.public_key.inside();
+    let curve = public_parts.read(der::SEQUENCE)?;
+    let point = public_parts.read(der::BIT_STRING)?;
     if curve.whole != algorithm.whole {
         return None;
     }
 
     // Put the key together again. The private number is padded to the size of the curve, which is
     // that of one coordinate: the public key is one byte and two coordinates.
-    let length = public.bits()?.len() / 2;
+    let length = point.bits()?.len() / 2;
     let number = der::element(der::OCTET_STRING, &[&padded(number, length)?]);
-    let public = der::element(der::field(1), &[public.whole]);
-    let private = der::element(der::SEQUENCE, &[private_version.whole, &number, &public]);
-    let private = der::element(der::OCTET_STRING, &[&private]);
-    Some(der::element(der::SEQUENCE, &[version.whole, algorithm.whole, &private]))
+    let public = der::element(der::field(1), &[point.whole]);
+    let sec1_key = der::element(der::SEQUENCE, &[private_version.whole, &number, &public]);
+    let wrapped = der::element(der::OCTET_STRING, &[&sec1_key]);
+    Some(der::element(der::SEQUENCE, &[version.whole, algorithm.whole, &wrapped]))
 }
 
 /// Explains why `key` cannot be used, as far as its `certificate` tells.

@@ -105,13 +105,12 @@ impl ExpiryReport {
             let Some(text) = self.describe_expiry(&certificate) else { continue };
             let is_valid_now =
                 (certificate.not_before..=certificate.not_after).contains(&self.now_s);
-            // An expired certificate need not break the chain: nodes and Java ignore the dates of a
-            // root, of a certificate in the trust store, and of one that the path to it does not
-            // need. For the last two, validate the chain against this node's trust store, as a peer
-            // would.
-            let is_harmless = is_valid_now
-                || (bytes != leaf && certificate.is_self_issued())
-                || trust.check(peer, leaf, others, now).is_ok();
+            // Nodes and Java ignore the dates of a root.
+            let is_root = bytes != leaf && certificate.is_self_issued();
+            // They also ignore those of a certificate that is in the trust store, or that the path
+            // to the trust store does not need. So validate the chain as a peer would.
+            let is_harmless =
+                is_valid_now || is_root || trust.check(peer, leaf, others, now).is_ok();
             let code =
                 if is_harmless { Code::CertificateExpires } else { Code::CertificateInvalid };
             findings.push((code, text));
@@ -132,8 +131,8 @@ impl ExpiryReport {
         let trusted = Vec::from_iter(
             trust.certificates().iter().filter_map(|bytes| Certificate::read(bytes)),
         );
-        // Nobody has chosen so many authorities by hand. In such a bundle, some have always just
-        // expired.
+        // A store with very many authorities is a bundle of public ones, not the operator's choice.
+        // Some of those are always about to expire, which is no reason for a warning.
         let is_bundle = trusted.len() > CHOSEN_MAX;
 
         let mut findings = Vec::new();

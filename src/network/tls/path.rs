@@ -58,7 +58,8 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
     }
 
     // The name constraints of each authority, also of the anchor, apply to all certificates below it.
-    for (index, authority) in path[..=intermediates.len()].iter().enumerate() {
+    let authorities = &path[..path.len() - 1];
+    for (index, authority) in authorities.iter().enumerate() {
         let refused = |below: &Certificate<'_>, why: String| {
             bad(below, &format!("is not within the limits of {}: {why}", authority.subject_text()))
         };

@@ -26,11 +26,12 @@ pub(super) struct Section<'a> {
 pub(super) fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
-    while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let (label, begun) = begun.split_once(DASHES).ok_or("a PEM header has no end")?;
+    while let Some((_, from_label)) = rest.split_once(BEGIN) {
+        let (label, from_body) = from_label.split_once(DASHES).ok_or("a PEM header has no end")?;
         let end = format!("-----END {label}{DASHES}");
-        let (body, behind) =
-            begun.split_once(&end).ok_or_else(|| format!("the PEM section {label} has no end"))?;
+        let (body, behind) = from_body
+            .split_once(&end)
+            .ok_or_else(|| format!("the PEM section {label} has no end"))?;
 
         // Headers such as `DEK-Info: …` come first. The data begins on the line after the last one.
         let data = match body.rfind(':') {

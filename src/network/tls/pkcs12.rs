@@ -145,9 +145,14 @@ struct Bags {
 }
 
 impl Bags {
-    /// Adds the key or the certificate in `bag`, which is PKCS #12's word for an entry of the store. The
-    /// kinds of bags are 1 for a plain key, 2 for an encrypted key, and 3 for a certificate.
+    /// Adds the key or the certificate in `bag`, which is PKCS #12's word for an entry of the
+    /// store.
     fn add(&mut self, bag: &Element<'_>, keys: Keys<'_>) -> Result<(), String> {
+        // The kinds of bags, by the last byte of their object ids.
+        const PLAIN_KEY: u8 = 1;
+        const ENCRYPTED_KEY: u8 = 2;
+        const CERTIFICATE: u8 = 3;
+
         let mut parts = bag.inside();
         let kind = parts.read(der::OBJECT_ID).ok_or(DAMAGED)?.content;
         let value = parts.read(der::field(0)).ok_or(DAMAGED)?;
@@ -156,11 +161,11 @@ impl Bags {
         match (kind.strip_prefix(BAG), keys) {
             // A trust store needs no private keys. They are only counted, because having keys
             // decides which of the store's certificates are trusted.
-            (Some([1 | 2]), Keys::Skip) => self.skipped += 1,
-            (Some([1]), Keys::Read(_)) => {
+            (Some([PLAIN_KEY | ENCRYPTED_KEY]), Keys::Skip) => self.skipped += 1,
+            (Some([PLAIN_KEY]), Keys::Read(_)) => {
                 self.keys.push((attributes.alias, value.content.to_vec()))
             }
-            (Some([2]), Keys::Read(passwords)) => {
+            (Some([ENCRYPTED_KEY]), Keys::Read(passwords)) => {
                 let mut result = Err("its password is not set".to_owned());
                 for password in passwords {
                     result = password::decrypt_key(value.content, password);
@@ -172,7 +177,7 @@ impl Bags {
                     result.map_err(|error| format!("the key {}: {error}", attributes.alias))?;
                 self.keys.push((attributes.alias, key));
             }
-            (Some([3]), _) => {
+            (Some([CERTIFICATE]), _) => {
                 let mut parts = value.inside().read(der::SEQUENCE).ok_or(DAMAGED)?.inside();
                 // Skip the type of the certificate.
                 parts.read(der::OBJECT_ID).ok_or(DAMAGED)?;

@@ -30,7 +30,7 @@ struct List {
     issuer: Name,
     serials: HashSet<Vec<u8>>,
     /// When the next list is due, in seconds since 1970.
-    next: Option<i64>,
+    next_update: Option<i64>,
     /// The key that signed the list, cached because a large list is slow to verify.
     signer: OnceLock<Vec<u8>>,
 }
@@ -58,13 +58,13 @@ impl Revocations {
 
             for bytes in encoded_lists {
                 let list = List::read(path, bytes).map_err(explain)?;
-                // `next` is when the authority has promised the next list. An outdated list is
-                // still used.
-                if let Some(next) = list.next.filter(|next| *next < now) {
+                // A list is outdated once its successor is due, but is still used.
+                if let Some(next_update) = list.next_update.filter(|next_update| *next_update < now)
+                {
                     tracing::warn!(
                         "{KEY}={path}: the revocation list has been outdated since {}, but \
                          is still used. Replace it with a current one",
-                        time::show(next)
+                        time::show(next_update)
                     );
                 }
                 lists.push(list);
@@ -75,7 +75,7 @@ impl Revocations {
 
     /// The file of each list, and when its successor is due.
     pub(super) fn due(&self) -> impl Iterator<Item = (&str, i64)> {
-        self.0.iter().filter_map(|list| Some((list.path.as_str(), list.next?)))
+        self.0.iter().filter_map(|list| Some((list.path.as_str(), list.next_update?)))
     }
 
     /// Refuses a list that none of the authorities with its name has signed. `keys` gives the keys of those that are
@@ -120,10 +120,10 @@ impl List {
         if parsed.is_partial {
             return Err("delta and indirect revocation lists are not supported".to_owned());
         }
-        let Parsed { issuer, serials, next, .. } = parsed;
+        let Parsed { issuer, serials, next_update, .. } = parsed;
         let path = path.to_owned();
         let issuer = Name::normalize(&issuer);
-        Ok(Self { path, bytes, issuer, serials, next, signer: OnceLock::new() })
+        Ok(Self { path, bytes, issuer, serials, next_update, signer: OnceLock::new() })
     }
 
     /// Whether the public key `key` has signed the list.
@@ -144,7 +144,7 @@ impl List {
 pub(super) struct Parsed<'a> {
     issuer: Element<'a>,
     serials: HashSet<Vec<u8>>,
-    next: Option<i64>,
+    next_update: Option<i64>,
     /// Whether it is a delta list or an indirect list, which do not stand on their own.
     is_partial: bool,
 }
@@ -180,7 +180,12 @@ impl<'a> Parsed<'a> {
         let extensions =
             parts.read(der::field(0)).and_then(|field| field.inside().read(der::SEQUENCE));
         let is_partial = extensions.into_iter().flat_map(|list| list.inside()).any(makes_partial);
-        Some(Self { issuer, serials, next: next.and_then(|next| time::read(&next)), is_partial })
+        Some(Self {
+            issuer,
+            serials,
+            next_update: next.and_then(|next| time::read(&next)),
+            is_partial,
+        })
     }
 }
 

@@ -46,13 +46,9 @@ impl Rules {
 
             match parsed {
                 Some((expression, replacement, _)) => {
-                    // The last argument is what follows the second slash: `L`, `U` or nothing.
-                    rules.push(Self::replacing_rule(
-                        rule,
-                        expression,
-                        replacement,
-                        &rule[parsed_bytes..],
-                    )?);
+                    // What follows the second slash: `L`, `U` or nothing.
+                    let case_flag = &rule[parsed_bytes..];
+                    rules.push(Self::replacing_rule(rule, expression, replacement, case_flag)?);
                 }
                 None if rule == "DEFAULT" => rules.push(Rule::Default),
                 None if rule.is_empty() => {}

@@ -43,7 +43,6 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
 
     // The key and its certificates may be in the settings themselves, as PEM.
     match (settings.filled("ssl.keystore.key"), settings.filled("ssl.keystore.certificate.chain")) {
-        // Neither is set. The arms from `_ if !is_pem` on apply if both are.
         (None, None) => {}
         (Some(_), None) => {
             return Err(
@@ -55,18 +54,21 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
                 "ssl.keystore.certificate.chain is set, but ssl.keystore.key is not".to_owned()
             );
         }
-        _ if !is_pem => {
-            return Err(format!(
-                "ssl.keystore.key needs ssl.keystore.type=PEM, but the type is {kind}"
-            ));
-        }
-        _ if location.is_some() => {
-            return Err(
-                "only one of ssl.keystore.location and ssl.keystore.key may be set".to_owned()
-            );
-        }
-        _ if password.is_some() => return Err(no_pem_password("ssl.keystore")),
         (Some(key), Some(chain)) => {
+            if !is_pem {
+                return Err(format!(
+                    "ssl.keystore.key needs ssl.keystore.type=PEM, but the type is {kind}"
+                ));
+            }
+            if location.is_some() {
+                return Err(
+                    "only one of ssl.keystore.location and ssl.keystore.key may be set".to_owned()
+                );
+            }
+            if password.is_some() {
+                return Err(no_pem_password("ssl.keystore"));
+            }
+
             let key = pem::private_key(key, key_password)
                 .map_err(|error| format!("ssl.keystore.key: {error}"))?;
             let certificates = pem::certificates(chain)

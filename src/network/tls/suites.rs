@@ -57,12 +57,12 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
     }
 
     let mut versions = Vec::new();
-    let mut old = Vec::new();
+    let mut too_old = Vec::new();
     for name in names {
         match VERSIONS.iter().find(|(version_name, _)| *version_name == name) {
             Some((_, Some(version))) => versions.push(*version),
             // Java knows this version, but it is not supported here.
-            Some((_, None)) => old.push(name),
+            Some((_, None)) => too_old.push(name),
             None => {
                 return Err(format!(
                     "ssl.enabled.protocols: {name} is not a protocol: use TLSv1.2,TLSv1.3"
@@ -71,14 +71,16 @@ fn versions(settings: &Settings) -> Result<Vec<&'static SupportedProtocolVersion
         }
     }
 
-    let old = old.join(", ");
+    let too_old = too_old.join(", ");
     if versions.is_empty() {
         return Err(format!(
-            "ssl.enabled.protocols: {old} is too old to be safe: use TLSv1.2,TLSv1.3"
+            "ssl.enabled.protocols: {too_old} is too old to be safe: use TLSv1.2,TLSv1.3"
         ));
     }
-    if !old.is_empty() {
-        tracing::warn!("ssl.enabled.protocols: {old} is too old to be safe, and is not enabled");
+    if !too_old.is_empty() {
+        tracing::warn!(
+            "ssl.enabled.protocols: {too_old} is too old to be safe, and is not enabled"
+        );
     }
     Ok(versions)
 }

@@ -150,14 +150,14 @@ impl Session {
     ///
     /// An error is that of the connection or of the login. Any status of the request is an answer.
     pub(super) async fn call(&self, path: &str, body: Option<&Value>) -> Result<Answer, Failure> {
-        let old = self.state.lock().token.clone();
+        let old_token = self.state.lock().token.clone();
         let mut denial = None;
-        if let Some(old) = old.as_deref() {
-            let answer = self.send(path, Some(old), body).await?;
+        if let Some(old_token) = old_token.as_deref() {
+            let answer = self.send(path, Some(old_token), body).await?;
             if answer.status != 403 {
                 return Ok(answer);
             }
-            denial = Some((old, answer));
+            denial = Some((old_token, answer));
         }
 
         // There is no token yet, or Vault has denied the request with it.
@@ -165,21 +165,25 @@ impl Session {
             // The login has failed, but the old token is still valid, so its 403 came from a
             // policy. Return that denial: otherwise a policy could not take away the access of a
             // node that cannot log in again.
-            (Err(_), Some((old, denial))) if self.look_up(old).await?.status == 200 => {
+            (Err(_), Some((old_token, denial))) if self.look_up(old_token).await?.status == 200 => {
                 return Ok(denial);
             }
             (token, _) => token?,
         };
         // With `Login::Token` the node does not log in, but is given a token, which is not its to
         // revoke.
-        if let Some(old) = old.filter(|old| *old != token && self.settings.login != Login::Token) {
+        let is_token_given = self.settings.login == Login::Token;
+        if let Some(old_token) = old_token
+            && old_token != token
+            && !is_token_given
+        {
             // Revoke the replaced token, as far as possible. If a policy has caused the 403, that
             // token is still valid, and each attempt would leave another one behind.
-            drop(self.send("auth/token/revoke-self", Some(&old), Some(&json!({}))).await);
+            drop(self.send("auth/token/revoke-self", Some(&old_token), Some(&json!({}))).await);
         }
 
         let answer = self.send(path, Some(&token), body).await?;
-        if answer.status == 403 && self.settings.login == Login::Token {
+        if answer.status == 403 && is_token_given {
             // A given token may be invalid even after it was read again. `check_token` fails if the
             // token has only run out or may soon be replaced, so that this 403 does not count as a
             // decision.
@@ -297,7 +301,7 @@ impl Session {
         } else {
             return Ok(attempt);
         };
-        Err(Failure::Refused(self.dependency.holds_back(why.to_owned())))
+        Err(Failure::Refused(self.dependency.note_held_back(why.to_owned())))
     }
 
     /// Asks for the end of a secret id that has just given the token in `login`.
@@ -333,9 +337,9 @@ impl Session {
         };
 
         let path = format!("auth/{}/login", self.settings.login_path);
-        let credential = Fingerprint::new(&[&self.settings.address, &path, &body.to_string()]);
+        let fingerprint = Fingerprint::new(&[&self.settings.address, &path, &body.to_string()]);
         // Fails while this credential is held back after a refusal.
-        self.dependency.admit(credential).map_err(Failure::Refused)?;
+        self.dependency.admit(fingerprint).map_err(Failure::Refused)?;
         // So that they do not lock an AppRole together, the nodes log in one at a time and share
         // their refusals. Setting `is_refused` below makes a refusal known to the other nodes.
         let mut attempt = match &self.settings.login {
@@ -353,7 +357,7 @@ impl Session {
                 // Vault says 403 if it cannot reach Kubernetes, or has locked the role already.
                 // Neither shows that the credential is wrong, so the short pause applies.
                 let pause = if answer.status == 403 { PAUSE } else { pause };
-                self.dependency.refused(credential, pause, why);
+                self.dependency.refused(fingerprint, pause, why);
             }
         })?;
 
@@ -441,7 +445,8 @@ impl Session {
         let response = endpoint.call(&message, TIMEOUTS).await;
         // `dead_since` is the time since which Vault has rejected the node's given token. Any
         // outcome but a 403 interrupts that period, so that an outage does not count towards it.
-        if !response.as_ref().is_ok_and(|response| response.status == 403) {
+        let is_rejected = response.as_ref().is_ok_and(|response| response.status == 403);
+        if !is_rejected {
             self.state.lock().dead_since = None;
         }
         let response = response.map_err(|why| {

@@ -394,8 +394,8 @@ impl Credentials {
         let body = self.form.body(now_ms).map_err(RequestError::Final)?;
         // `admit` fails while these credentials are held back after a refusal. It knows them by a
         // hash.
-        let credential = self.form.fingerprint(&self.endpoint.url, &body);
-        self.dependency.admit(credential).map_err(RequestError::Final)?;
+        let fingerprint = self.form.fingerprint(&self.endpoint.url, &body);
+        self.dependency.admit(fingerprint).map_err(RequestError::Final)?;
 
         let request = Request { headers: &headers, body: Some(body.as_bytes()) };
         let response =
@@ -403,7 +403,7 @@ impl Credentials {
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if ![200, 201].contains(&response.status) {
             // Records a refusal or an outage of the endpoint, and decides whether a retry may help.
-            return Err(self.note_error(response.status, &answer, credential));
+            return Err(self.note_error(response.status, &answer, fingerprint));
         }
         self.dependency.accepted();
 

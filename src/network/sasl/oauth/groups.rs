@@ -68,8 +68,8 @@ impl GroupsClaim {
     /// `self.name` is the configured name of the claim, and `self.path` is that name split into the
     /// steps that lead to a claim within nested objects.
     fn read(&self, jwt: &Jwt<'_>) -> Result<Groups, String> {
-        let wrong = || format!("the claim {} is neither a text nor a list of texts", self.name);
-        let (first, rest) = self.path.split_first().ok_or_else(wrong)?;
+        let malformed = || format!("the claim {} is neither a text nor a list of texts", self.name);
+        let (first, rest) = self.path.split_first().ok_or_else(malformed)?;
 
         // In place of more than 200 groups, Entra ID sends a link in `_claim_names`, or
         // `hasgroups`. Such a token is refused: treating it as one without groups would evade their
@@ -92,8 +92,11 @@ impl GroupsClaim {
             claim = jwt.claim(first);
             for step in rest {
                 let Some(value) = claim else { break };
-                claim =
-                    value.as_object().ok_or_else(wrong)?.get(step).filter(|inner| !inner.is_null());
+                claim = value
+                    .as_object()
+                    .ok_or_else(malformed)?
+                    .get(step)
+                    .filter(|inner| !inner.is_null());
             }
         }
 
@@ -108,7 +111,7 @@ impl GroupsClaim {
             Some(Value::Array(names)) if names.iter().all(Value::is_string) => {
                 Groups::new(names.iter().filter_map(Value::as_str))
             }
-            Some(_) => Err(wrong()),
+            Some(_) => Err(malformed()),
         }
     }
 }

@@ -295,7 +295,9 @@ impl Rules {
             Some(Value::Array(audiences)) => audiences.iter().any(|audience| audience == expected),
             _ => false,
         };
-        if !self.audience.as_deref().is_none_or(is_for) {
+        if let Some(expected) = &self.audience
+            && !is_for(expected)
+        {
             return Err("the audience of the token lacks oauth.client.id".to_owned());
         }
 

@@ -110,9 +110,8 @@ impl Exchange {
 
         // The server's first message: its nonce `r=` must extend the client's.
         let nonce = self.nonce.as_deref().unwrap_or_default();
-        if nonce.is_empty()
-            || !field(challenge, "r=").is_some_and(|theirs| theirs.starts_with(nonce))
-        {
+        let extends_nonce = field(challenge, "r=").is_some_and(|theirs| theirs.starts_with(nonce));
+        if nonce.is_empty() || !extends_nonce {
             return Err("The server's nonce does not continue the client's".to_owned());
         }
 
@@ -120,9 +119,8 @@ impl Exchange {
         // password easy to guess from the proof, and too many would keep this client busy.
         let iterations_min = self.mechanism.min_iterations();
         let iterations = field(challenge, "i=").and_then(|text| text.parse::<i32>().ok());
-        if !iterations
-            .is_some_and(|iterations| (iterations_min..=ITERATIONS_MAX).contains(&iterations))
-        {
+        let allowed = iterations_min..=ITERATIONS_MAX;
+        if !iterations.is_some_and(|iterations| allowed.contains(&iterations)) {
             let mechanism = self.mechanism.name();
             return Err(format!(
                 "Requested iterations are not within {iterations_min} and {ITERATIONS_MAX} for {mechanism}"

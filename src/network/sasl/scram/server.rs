@@ -107,10 +107,10 @@ impl Keys {
         // server key itself, because signatures by that key are what authenticates the server to
         // clients.
         let key = mechanism.hmac(&model.server_key, b"salts of unknown users");
-        let random = mechanism.hmac(&key, name.as_bytes());
+        let name_hash = mechanism.hmac(&key, name.as_bytes());
 
         // The salt has the length and the alphabet of the model's.
-        let salt = random.iter().cycle().take(model.salt.len()).map(|byte| {
+        let salt = name_hash.iter().cycle().take(model.salt.len()).map(|byte| {
             if is_text {
                 b"0123456789abcdefghijklmnopqrstuvwxyz"[usize::from(*byte) % 36]
             } else {
@@ -119,8 +119,8 @@ impl Keys {
         });
         ScramCredential {
             salt: salt.collect(),
-            stored_key: random.clone().into(),
-            server_key: random.into(),
+            stored_key: name_hash.clone().into(),
+            server_key: name_hash.into(),
             iterations: model.iterations,
         }
     }
@@ -197,8 +197,9 @@ impl Keys {
 
         let stored_key = credential.stored_key.to_vec();
         // The client's last message must repeat the nonce. Its hash is enough to check that.
-        let nonce = mechanism.hash(nonce.as_bytes());
-        Ok((PendingLogin { nonce, signatures, stored_key, outcome }, answer.into_bytes()))
+        let nonce_hash = mechanism.hash(nonce.as_bytes());
+        let pending = PendingLogin { nonce: nonce_hash, signatures, stored_key, outcome };
+        Ok((pending, answer.into_bytes()))
     }
 }
 
@@ -210,7 +211,7 @@ impl PendingLogin {
     }
 
     /// Checks the client's proof, and answers with the server's signature.
-    pub(in crate::sasl) fn last(
+    pub(in crate::sasl) fn check_proof(
         self,
         mechanism: Mechanism,
         message: &[u8],

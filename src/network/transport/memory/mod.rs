@@ -271,17 +271,17 @@ impl Host {
         }
 
         // One pipe for each direction, each with a number as its id.
-        let request = state.next_number();
-        let response = state.next_number();
-        state.pipes.insert(request, Pipe::new(self.ip, to.ip()));
-        state.pipes.insert(response, Pipe::new(to.ip(), self.ip));
+        let to_server = state.next_number();
+        let to_client = state.next_number();
+        state.pipes.insert(to_server, Pipe::new(self.ip, to.ip()));
+        state.pipes.insert(to_client, Pipe::new(to.ip(), self.ip));
 
         let server_host = Self { network: self.network.clone(), ip: to.ip(), incarnation };
         // The client's port is made up from the pipe's number.
-        let peer = SocketAddr::new(self.ip, 10_000 + (request % 50_000) as u16);
-        // The server's end reads the pipe `request` and writes `response`, and the client's the
+        let peer = SocketAddr::new(self.ip, 10_000 + (to_server % 50_000) as u16);
+        // The server's end reads the pipe `to_server` and writes `to_client`, and the client's the
         // reverse.
-        let accepted = Stream::new(&server_host, request, response);
+        let accepted = Stream::new(&server_host, to_server, to_client);
         if let Some(backlog) = state.listeners.get_mut(&to) {
             backlog.waiting.push_back((accepted, peer));
             if let Some(acceptor) = backlog.acceptor.take() {
@@ -289,7 +289,7 @@ impl Host {
             }
         }
         drop(state);
-        Ok(Stream::new(self, response, request))
+        Ok(Stream::new(self, to_client, to_server))
     }
 }
 

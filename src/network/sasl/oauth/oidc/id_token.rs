@@ -38,6 +38,8 @@ pub(super) fn check(
     };
     let expires_ms = jwt.time_ms("exp")?;
 
+    // Each condition that must hold, with the error if it does not. `azp` is the "authorized
+    // party".
     let checks = [
         (text("iss") == Some(expected.issuer), "it has another issuer"),
         (is_for_client, "it is for another client"),

@@ -231,18 +231,18 @@ impl Provider {
             None => None,
         };
 
-        // After a refusal, `admit` holds back all requests with the same fingerprint. That includes
-        // the form's first field, the kind of grant, because some providers answer a visitor's
-        // invalid code by blaming the client. That must not stop the refreshes of other people's
-        // tokens.
-        let route = format!(
+        // After a refusal, `admit` holds back all requests with the same fingerprint. Some
+        // providers answer a visitor's invalid code by blaming the client, which must not stop the
+        // refreshes of other people's tokens. So the fingerprint includes the kind of grant, which
+        // is the form's first field.
+        let request_kind = format!(
             "{} {client_id} {} {:?}",
             endpoint.url,
             endpoints.takes_secret_in_form,
             fields.first()
         );
-        let credential = Fingerprint::new(&[&route, secret.as_deref().unwrap_or_default()]);
-        self.dependency.admit(credential).map_err(NoTokens::Unavailable)?;
+        let fingerprint = Fingerprint::new(&[&request_kind, secret.as_deref().unwrap_or_default()]);
+        self.dependency.admit(fingerprint).map_err(NoTokens::Unavailable)?;
 
         let outcome = self.send(endpoints, secret.as_deref(), endpoint, fields, secrets).await;
         match &outcome {
@@ -252,7 +252,7 @@ impl Provider {
             {
                 let why =
                     format!("the provider refuses console.oidc.client.id or its secret: {why}");
-                self.dependency.refused(credential, PAUSE, &why);
+                self.dependency.refused(fingerprint, PAUSE, &why);
                 return Err(NoTokens::Unavailable(why));
             }
             Err(NoTokens::Unavailable(why)) => self.dependency.unavailable(why),
