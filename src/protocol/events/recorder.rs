@@ -70,8 +70,8 @@ impl Recorder {
         let queue = &mut self.queues.lock()[event.class() as usize];
         for earlier in queue.waiting.iter_mut().rev().take(COMPARED_MAX) {
             if earlier.event.absorb(&event) {
-                // An event stays queued while it keeps growing, within limits measured from the
-                // first and the last event that it has absorbed.
+                // A queued event waits a little for similar ones. That wait starts anew now, up to
+                // a limit that counts from `first`.
                 earlier.last = now;
                 return;
             }

@@ -95,7 +95,8 @@ pub fn parse_duration(text: &str) -> Option<Millis> {
 
     // `P` and `P1DT` are incomplete.
     let amounts = [days, hours, minutes, seconds];
-    if amounts.iter().all(Option::is_none) || time.is_some_and(|time| time.len() == 1) {
+    let has_bare_t = time.is_some_and(|time| time.len() == 1);
+    if amounts.iter().all(Option::is_none) || has_bare_t {
         return None;
     }
 

@@ -81,7 +81,7 @@ fn translate(expression: &str) -> Option<String> {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;
     // How many character classes are open: in Java, a class may contain further classes.
-    let mut depth = 0_usize;
+    let mut open_classes = 0_usize;
 
     while let Some(next) = rest.chars().next() {
         if next == '\\' {
@@ -92,7 +92,7 @@ fn translate(expression: &str) -> Option<String> {
         rest = &rest[next.len_utf8()..];
         match next {
             '[' => {
-                depth += 1;
+                open_classes += 1;
                 out.push('[');
                 if let Some(behind) = rest.strip_prefix('^') {
                     out.push('^');
@@ -105,11 +105,11 @@ fn translate(expression: &str) -> Option<String> {
                 }
             }
             ']' => {
-                depth = depth.saturating_sub(1);
+                open_classes = open_classes.saturating_sub(1);
                 out.push(']');
             }
             // In a class of `fancy-regex` these can be operators, so they are written by their codes.
-            ':' | '~' if depth > 0 => out.push_str(&format!("\\x{:02X}", u32::from(next))),
+            ':' | '~' if open_classes > 0 => out.push_str(&format!("\\x{:02X}", u32::from(next))),
             other => out.push(other),
         }
     }

@@ -332,7 +332,8 @@ impl Link {
         let servers = self.bootstrap();
         let is_address =
             |item: &str| Address::parse(item).is_ok_and(|address| !address.host.is_empty());
-        if list_items(servers).next().is_none() || !list_items(servers).all(is_address) {
+        let is_empty = list_items(servers).next().is_none();
+        if is_empty || !list_items(servers).all(is_address) {
             return Err(format!("{BOOTSTRAP} must be a list of host:port."));
         }
         if !PROTOCOLS.contains(&self.protocol().as_str()) {

@@ -346,20 +346,20 @@ impl Stored {
     pub fn encode(&self) -> String {
         let mut text = String::new();
         // A pending truncation: the end and the start of the part of the log that is kept, and
-        // whether the link's settings allow it. `proposed` is the point from which a failed
-        // partition could continue if a recovery truncated it there.
+        // whether the link's settings allow it.
         put(&mut text, "keep", self.keep.map(Point::text));
         put(&mut text, "keep.from", self.keep_from);
         put(&mut text, "may.cut", self.may_cut.then_some(true));
+        // The point from which a failed partition could continue if a recovery truncated it there.
         put(&mut text, "proposed", self.proposed.map(Point::text));
 
-        // In this order: how many of the source's first offsets local retention had deleted at a
-        // graceful stop, a time up to which all records of a compacted topic had arrived, where the
-        // records of the last truncation are set aside, the first offset known to have arrived
-        // without its masked fields, and why mirroring has failed.
+        // How many of the source's first offsets local retention had deleted at a graceful stop.
         put(&mut text, "expired", self.expired);
+        // A time up to which all records of a compacted topic had arrived.
         put(&mut text, "caught.up.at", self.caught_up_at);
+        // Where the records of the last truncation are backed up.
         put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
+        // The first offset known to have arrived with fields that the source has hidden.
         put(&mut text, "masked.from", self.masked_from);
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
 

@@ -230,7 +230,8 @@ impl<'a> Translator<'a> {
         }
 
         // What is left is a class such as `\d`, or a single character such as `\n` or `\x41`.
-        if !self.escaped_class()? {
+        let was_class = self.escaped_class()?;
+        if !was_class {
             let letter = self.escaped_letter()?;
             self.push(letter);
         }
@@ -364,6 +365,7 @@ impl<'a> Translator<'a> {
             }
             is_first = false;
 
+            // Each of these translates a class such as `[:alpha:]` or `\d`, if one comes next.
             if self.posix_class()? || self.escaped_class()? {
                 continue;
             }

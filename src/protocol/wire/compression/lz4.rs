@@ -96,8 +96,9 @@ impl<'a> Lz4Reader<'a> {
             return Ok(false);
         }
 
-        // The highest bit of the size, `PLAIN`, marks a block that is not compressed.
+        // The highest bit of the size marks a block that is not compressed.
         let size = u32::from_le_bytes(take(&mut self.rest)?);
+        let is_uncompressed = size & PLAIN != 0;
         let length = (size & !PLAIN) as usize;
         if length == 0 {
             // As in Kafka, a zero size is the end mark, with or without the "uncompressed" bit.
@@ -116,7 +117,7 @@ impl<'a> Lz4Reader<'a> {
         }
 
         self.position = 0;
-        if size & PLAIN != 0 {
+        if is_uncompressed {
             self.plain = Some(block);
             self.length = length;
         } else {

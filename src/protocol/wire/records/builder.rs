@@ -196,14 +196,14 @@ impl BatchBuilder {
         self.header.records_count += 1;
         self.next_delta = delta.saturating_add(1);
 
-        // A record begins with its size, so that is computed first. The 1 is the byte of its
-        // attributes.
+        // A record begins with its size, so that is computed first.
+        let attributes_size = 1;
         let timestamp_delta = timestamp.wrapping_sub(self.header.base_timestamp);
         let headers_size: usize = headers
             .clone()
             .map(|header| field_size(Some(header.key)) + field_size(header.value))
             .sum();
-        let size = 1
+        let size = attributes_size
             + varlong_size(timestamp_delta)
             + varint_size(delta)
             + field_size(key)

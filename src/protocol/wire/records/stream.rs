@@ -18,11 +18,11 @@ pub struct RecordStream<'a> {
     base: Base,
     /// The number of records by the header, and how many of them are still to come.
     declared_count: i32,
-    left: i32,
+    records_left: i32,
     max_bytes: usize,
     max_record_bytes: usize,
     /// The number of bytes of the current record that are read already.
-    taken: usize,
+    record_bytes_read: usize,
     reader: Decompressor<'a>,
     body: Vec<u8>,
 }
@@ -48,10 +48,10 @@ impl<'a> RecordStream<'a> {
             // The batch's base offset and timestamp, to which the records' deltas are added.
             base: Base::new(&header),
             declared_count: header.records_count,
-            left: header.records_count,
+            records_left: header.records_count,
             max_bytes,
             max_record_bytes: usize::MAX,
-            taken: 0,
+            record_bytes_read: 0,
             reader,
             body: Vec::new(),
         })
@@ -110,8 +110,8 @@ impl<'a> RecordStream<'a> {
         let (size, _) = self.varint(size_error)?;
         self.check_record_size(size)?;
 
-        // `taken` counts the bytes of this record, to compare them with its stated size.
-        self.taken = 0;
+        // Count the bytes of this record, to compare them with its stated size.
+        self.record_bytes_read = 0;
         self.skip_bytes(1)?; // Skip the record's attributes.
         let timestamp_delta = self.varlong()?;
         let (offset_delta, _) = self.varint(field_error)?;
@@ -131,10 +131,10 @@ impl<'a> RecordStream<'a> {
             self.skip_field()?;
         }
 
-        if usize::try_from(size) != Ok(self.taken) {
+        if usize::try_from(size) != Ok(self.record_bytes_read) {
             return Err(invalid(format!(
                 "Invalid record size: expected to read {size} bytes in record payload, but instead read {}",
-                self.taken
+                self.record_bytes_read
             )));
         }
         let offset = self.base.offset(offset_delta);
@@ -150,15 +150,15 @@ impl<'a> RecordStream<'a> {
     ) -> Result<(), RecordsError> {
         loop {
             // The fast path: parse in place the records that lie completely within the current
-            // block. `left` counts down the records that the batch's header declares.
+            // block, but no more than the batch's header declares.
             let buffer = self.reader.fill_buf()?;
             let mut position = 0;
-            while self.left > 0
+            while self.records_left > 0
                 && let Some((record, length)) =
                     PartialRecord::within(&self.base, &buffer[position..], self.max_record_bytes)
             {
                 position += length;
-                self.left -= 1;
+                self.records_left -= 1;
                 visit(record);
             }
             self.reader.consume(position);
@@ -180,12 +180,12 @@ impl<'a> RecordStream<'a> {
         loop {
             let buffer = self.reader.fill_buf()?;
             let mut position = 0;
-            while self.left > 0
+            while self.records_left > 0
                 && let Some(record) =
                     Record::within(&self.base, &buffer[position..], self.max_record_bytes)
             {
                 position += record.size_in_bytes;
-                self.left -= 1;
+                self.records_left -= 1;
                 visit(&record);
             }
             self.reader.consume(position);
@@ -199,8 +199,8 @@ impl<'a> RecordStream<'a> {
     /// Counts the next record as read, and returns whether there is one. Additional bytes after the
     /// last record are an error.
     fn begin_record(&mut self) -> Result<bool, RecordsError> {
-        if self.left > 0 {
-            self.left -= 1;
+        if self.records_left > 0 {
+            self.records_left -= 1;
             return Ok(true);
         }
         if self.declared_count == 0 || self.reader.fill_buf()?.is_empty() {
@@ -231,8 +231,8 @@ impl<'a> RecordStream<'a> {
     }
 
     /// Reads a varint of up to `length_max` bytes with the parser `read`, and returns it with its
-    /// size. `explain` converts the error of an invalid varint. The size is also added to `taken`,
-    /// the count of the current record's bytes.
+    /// size. `explain` converts the error of an invalid varint. The size is also counted among
+    /// the current record's bytes.
     fn read_int<T>(
         &mut self,
         length_max: usize,
@@ -245,7 +245,7 @@ impl<'a> RecordStream<'a> {
         match read(&bytes[..available]) {
             Ok((value, length)) => {
                 self.reader.consume(length);
-                self.taken += length;
+                self.record_bytes_read += length;
                 Ok((value, length))
             }
             Err(VarintError::Eof) => {
@@ -265,7 +265,7 @@ impl<'a> RecordStream<'a> {
                     // limit, report the batch as too large instead of as cut off.
                     self.check_limit()?;
                 }
-                self.taken += length;
+                self.record_bytes_read += length;
                 read(&bytes[..length]).map_err(explain)
             }
             Err(error) => Err(explain(error)),
@@ -283,7 +283,7 @@ impl<'a> RecordStream<'a> {
 
     fn skip_bytes(&mut self, bytes: usize) -> Result<(), RecordsError> {
         if skip(&mut self.reader, bytes)? {
-            self.taken = self.taken.saturating_add(bytes);
+            self.record_bytes_read = self.record_bytes_read.saturating_add(bytes);
             return Ok(());
         }
         self.check_limit()?;

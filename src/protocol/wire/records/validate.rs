@@ -207,9 +207,9 @@ pub fn check_request(records: &[u8], version: i16) -> Result<(), Rejected> {
     }
 
     match batches.next() {
+        None => Ok(()),
         // Any second batch is refused, even one in an old format. If it is damaged, that is the
         // error.
-        None => Ok(()),
         Some(Err(error)) if !matches!(error, RecordsError::OldMagic(_)) => Err(error.into()),
         Some(_) => refuse(
             ErrorCode::InvalidRecord,
@@ -248,19 +248,21 @@ pub fn check_each(
     let batch = only_batch(&records, options)?;
     check_header(batch.header(), options)?;
 
-    let source = batch.header().codec()?;
+    let source_codec = batch.header().codec()?;
     // The codec to store the batch with, by the topic's `compression.type`.
     let target = match options.compression {
         // Control records are never compressed.
-        Target::To(_) if source == Codec::None && batch.header().is_control() => source.into(),
+        Target::To(_) if source_codec == Codec::None && batch.header().is_control() => {
+            source_codec.into()
+        }
         Target::To(target) => target,
-        Target::Producer => source.into(),
+        Target::Producer => source_codec.into(),
     };
 
     let header = *batch.header();
     // With the same codec the batch is kept, and only its header may change. Otherwise it is built anew.
-    let validated = if source == target.codec {
-        let max_timestamp = match (source, judge) {
+    let validated = if source_codec == target.codec {
+        let max_timestamp = match (source_codec, judge) {
             (Codec::None, None) => check_uncompressed(&batch, options)?,
             (Codec::None, Some(judge)) => judge_uncompressed(&batch, options, judge)?,
             (_, judge) => check_compressed(&batch, options, judge)?,
@@ -407,10 +409,10 @@ fn check_compressed(
     let mut inspector = Inspector::new(header, options);
     let mut stream = stream(batch, options)?;
     let mut in_order = true;
-    let mut expected = header.base_offset;
+    let mut expected_offset = header.base_offset;
     let mut note_offset = |offset| {
-        in_order &= offset == expected;
-        expected = expected.wrapping_add(1);
+        in_order &= offset == expected_offset;
+        expected_offset = expected_offset.wrapping_add(1);
     };
     // Without a judge, keys and values are skipped. The name of the Java class appears in Kafka's
     // error texts, and is the same with a judge so that the texts do not differ.
