@@ -190,8 +190,8 @@ fn is_sensitive(kind: Option<Kind>) -> bool {
 /// Lists the synonyms of the setting `name` for `DescribeConfigs`: each value that is set under any
 /// of its `names`, which include `name`.
 ///
-/// The order is this broker's dynamic settings, those for all brokers, the static
-/// configuration, and the defaults. The values of a `sensitive` setting are left out.
+/// The order is this broker's dynamic settings, those for all brokers, the static configuration,
+/// and the defaults. The values of a `sensitive` setting are left out.
 fn synonyms(config: &Config, name: &str, names: &[String], sensitive: bool) -> Vec<Synonym> {
     let overlay = config.overlay_in_force();
     let mut values = Vec::new();

@@ -201,6 +201,7 @@ fn apply_remote_segments(log: &mut Log, remote: &RemoteSegments) -> Result<Optio
     }
     let local_start = log.local_start_offset();
     let has_remote_only_records = log.log_start_offset() < local_start;
+    // Only a leader decides where the log starts.
     if log.view().is_leader() && has_remote_only_records {
         add_older_epochs(log, remote)?;
         skip_missing_start(log, remote)?;

@@ -94,8 +94,8 @@ impl Tiering {
             }
 
             let problem = match self.sweep_shared(&last_sweep, &mut stamps).await {
-                Ok(round) => {
-                    last_sweep = round;
+                Ok(sweep) => {
+                    last_sweep = sweep;
                     failures = 0;
                     None
                 }
@@ -180,22 +180,22 @@ impl Tiering {
         let is_confirmed = !before.unneeded.is_empty()
             && census.confirms(&before.census).map_err(describe_late_report)?;
 
-        let mut round = Sweep { census, ..Sweep::default() };
+        let mut sweep = Sweep { census, ..Sweep::default() };
         for folder in &folders {
             let (_, first_object) = folder;
             if self.sweeps_objects_of(first_object.node, &image, &diskless_replicas) {
-                self.find_unneeded(folder, &ledger, unsettled, &mut round).await.map_err(text)?;
+                self.find_unneeded(folder, &ledger, unsettled, &mut sweep).await.map_err(text)?;
             }
         }
 
         // Objects that the ledger does not cover are never deleted.
-        self.warn_of_unknown_objects(&round, before, &ledger);
+        self.warn_of_unknown_objects(&sweep, before, &ledger);
         if is_confirmed && !self.node.table.deletions().is_paused() {
-            self.delete_twice_unneeded(&mut round, before).await?;
+            self.delete_twice_unneeded(&mut sweep, before).await?;
         }
         // If the ledger has grown long, remove the runs that have no objects left.
         self.shorten_ledger(&ledger, unsettled.run).await?;
-        Ok(round)
+        Ok(sweep)
     }
 
     /// Whether this broker sweeps the objects that `node` has written: its own, and those of brokers
@@ -239,7 +239,7 @@ impl Tiering {
         .await
     }
 
-    /// Lists a folder, and adds its objects that no log needs to `round`: as unneeded if `ledger`
+    /// Lists a folder, and adds its objects that no log needs to `sweep`: as unneeded if `ledger`
     /// covers them, and otherwise as unknown. `unsettled` is the first upload of this process that
     /// may still get a reference. It and all later ones are left alone.
     ///
@@ -249,11 +249,11 @@ impl Tiering {
         (folder, first): &Folder,
         ledger: &Ledger,
         unsettled: ObjectId,
-        round: &mut Sweep,
+        sweep: &mut Sweep,
     ) -> Result<(), archive::Error> {
-        let needs = &round.census.needs;
-        // Skip a folder that is needed as a whole, and stop when the round has enough to delete.
-        if needs.has_folder_of(*first) || round.unneeded.len() >= UNNEEDED_MAX {
+        let needs = &sweep.census.needs;
+        // Skip a folder that is needed as a whole, and stop when the sweep has enough to delete.
+        if needs.has_folder_of(*first) || sweep.unneeded.len() >= UNNEEDED_MAX {
             return Ok(());
         }
         // An operator may have declared that all objects of a run belong to this cluster.
@@ -274,9 +274,9 @@ impl Tiering {
                 continue;
             }
             if ledger.covers(object) || is_adopted {
-                round.unneeded.insert(object);
+                sweep.unneeded.insert(object);
             } else if !is_own_run {
-                *round.unknown.entry((first.node, first.run)).or_default() += 1;
+                *sweep.unknown.entry((first.node, first.run)).or_default() += 1;
             }
         }
         Ok(())
@@ -284,21 +284,21 @@ impl Tiering {
 
     /// Reports the objects that the ledger does not cover. A few of a known run, as a crash leaves
     /// them, are only logged when they change. More are a problem of the node.
-    fn warn_of_unknown_objects(&self, round: &Sweep, before: &Sweep, ledger: &Ledger) {
-        let count: u64 = round.unknown.values().sum();
+    fn warn_of_unknown_objects(&self, sweep: &Sweep, before: &Sweep, ledger: &Ledger) {
+        let count: u64 = sweep.unknown.values().sum();
         self.tier().diskless.set_unknown(count);
 
-        let runs = round.unknown.keys().take(NAMED_MAX).map(|(_, run)| run.to_string());
+        let runs = sweep.unknown.keys().take(NAMED_MAX).map(|(_, run)| run.to_string());
         let text = format!(
             "{count} shared objects stay, because this cluster has not recorded them. A crash leaves a few; a later \
              state of these disks, or another cluster with this id, may need them. To delete them, add their runs to \
              diskless.sweep.adopted.runs: {}",
             runs.collect::<Vec<_>>().join(",")
         );
-        let is_problem = round.unknown.iter().any(|((node, run), objects)| {
+        let is_problem = sweep.unknown.iter().any(|((node, run), objects)| {
             *objects > CRASH_REMAINS_MAX || !ledger.has_run(*node, *run)
         });
-        if !is_problem && count > 0 && round.unknown != before.unknown {
+        if !is_problem && count > 0 && sweep.unknown != before.unknown {
             tracing::warn!("{text}");
         }
         self.set_problem("unknown objects", is_problem.then_some(text));

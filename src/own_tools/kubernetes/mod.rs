@@ -227,7 +227,7 @@ async fn check_upgrade(job: &Job) -> Result<CheckedUpgrade, Failure> {
     }
     let must_decommission = !leaving.is_empty() && !is_unformed;
     if must_decommission {
-        scaling::check_release(job, &mut job.client(&plan.brokers)?, &leaving).await?;
+        scaling::check_decommission(job, &mut job.client(&plan.brokers)?, &leaving).await?;
     }
 
     let is_dry_run = true;

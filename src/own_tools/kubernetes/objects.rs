@@ -97,7 +97,7 @@ pub(super) async fn remove_leftovers(job: &Job, cluster: &mut Cluster) -> Result
     });
     let leaving: Members = pods::members(&sets, &pods)?;
     if !leaving.is_empty() {
-        scaling::check_release(job, cluster, &leaving).await?;
+        scaling::check_decommission(job, cluster, &leaving).await?;
         scaling::decommission(job, cluster, &leaving).await?;
     }
 

@@ -35,7 +35,7 @@ const SILENT_MS: i64 = 2_000;
 
 /// Fails if it is clear that the `leaving` nodes cannot hand over their replicas and votes. Changes
 /// nothing.
-pub(super) async fn check_release(
+pub(super) async fn check_decommission(
     job: &Job,
     cluster: &mut Cluster,
     leaving: &Members,
@@ -43,7 +43,7 @@ pub(super) async fn check_release(
     let factors = Factors::new(&job.plan, &job.record());
     // Retry until the cluster can be asked at all.
     let Rehearsal { verdict, are_all_up } = until(job.timeout(), async || {
-        judge_release(job, cluster, leaving, &factors).await.map_err(|Failure { why, .. }| {
+        rehearse_decommission(job, cluster, leaving, &factors).await.map_err(|Failure { why, .. }| {
             Failure::new(format!(
                 "nodes can leave only a cluster that works: repair it with the present replicas first. {}. ({why})",
                 job.plan.how_to_begin_again()
@@ -56,8 +56,10 @@ pub(super) async fn check_release(
     }
     // The verdict is negative while a node is down. That node may only be restarting, so judge
     // again for a while.
-    until(job.patience(), async || judge_release(job, cluster, leaving, &factors).await?.verdict)
-        .await
+    until(job.patience(), async || {
+        rehearse_decommission(job, cluster, leaving, &factors).await?.verdict
+    })
+    .await
 }
 
 /// The result of simulating the departure of nodes.
@@ -69,7 +71,7 @@ struct Rehearsal {
 }
 
 /// Simulates the departure of the `leaving` nodes. Fails only if the cluster cannot be asked.
-async fn judge_release(
+async fn rehearse_decommission(
     job: &Job,
     cluster: &mut Cluster,
     leaving: &Members,

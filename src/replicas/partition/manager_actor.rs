@@ -505,7 +505,8 @@ impl PartitionManager {
         let required_dir = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
-            // The replica starts empty, if that is safe or the topic accepts the loss.
+            // The replica starts empty if the topic accepts the loss, or if that is safe because
+            // another replica leads and this one cannot be elected.
             Home::Missing if may_lose_records || self.may_copy(image, registration) => None,
             Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "the replica's log is missing: it stays offline until another replica leads; see docs/recovery.md");

@@ -78,7 +78,8 @@ pub struct Replica {
     pub(super) resigns_from: Mutex<Millis>,
     status: Mutex<Status>,
     redundancy: Mutex<ReplicaRedundancy>,
-    /// Whether a stray of the partition is to become the log, when that is first opened.
+    /// Whether a stray of the partition, or the records that `vltava undo` has kept for it, may
+    /// become the log when that is first opened.
     pub(super) may_adopt_old_log: AtomicBool,
     pub(super) history: Mutex<History>,
     pub(super) fitness: Fitness,

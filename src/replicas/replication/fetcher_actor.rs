@@ -310,8 +310,8 @@ impl Fetching {
             }
             return;
         };
-        let skips_copied = self.spec.config.load().follower_fetch_last_tiered_offset_enable();
-        let asking = tiered::ask_targets(self.link.follower, connection, moved, skips_copied);
+        let skips_uploaded = self.spec.config.load().follower_fetch_last_tiered_offset_enable();
+        let asking = tiered::ask_targets(self.link.follower, connection, moved, skips_uploaded);
         self.working.spawn_local(async move { Done::Targets(asking.await) });
     }
 

@@ -195,13 +195,13 @@ fn topics(image: &Image, held: &[UndoFolder], traced: Option<&str>) -> Vec<Topic
 /// Adds a folder to `holdings`. Notes on transactions go into a list of their own, because the
 /// tools of 0.2.0 cannot read a list of folders that has them.
 fn add_folder(holdings: &mut Holdings, held: UndoFolder) {
-    let UndoManifest { topic, since: window_start, cause, kept_from, .. } = &held.note;
+    let UndoManifest { topic, since, cause, kept_from, .. } = &held.note;
     if is_internal_topic(topic) {
         holdings.notes_from = holdings.notes_from.max(*kept_from);
     }
     match cause {
         Cause::Transactions(outcomes) => {
-            holdings.outcomes.extend(outcomes.iter().map(|outcome| (*window_start, *outcome)))
+            holdings.outcomes.extend(outcomes.iter().map(|outcome| (*since, *outcome)))
         }
         _ => holdings.held.push(held),
     }

@@ -15,7 +15,7 @@ use vltava_metadata::{Image, undo};
 use vltava_protocol::types::Millis;
 use vltava_protocol::undo::Unnoted;
 
-/// The time from which a replica's notes are complete, if any of them may be missing.
+/// In place of the time from which a replica's notes are complete: any of them may be missing.
 const NEVER: Millis = Millis::MAX;
 
 /// Returns those of `replicas` whose notes do not cover the whole undo window, which begins at

@@ -115,7 +115,6 @@ fn type_and_name(resource: &AlterConfigsResource) -> (i8, &str) {
 ///
 /// A controller lacks the brokers' configuration files, so of these two it validates only its own
 /// TLS settings. The values for other types of resources are validated after forwarding.
-/// types of resources are validated after forwarding.
 fn validate(
     config: &Config,
     resource: &AlterConfigsResource,

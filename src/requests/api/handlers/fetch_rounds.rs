@@ -47,7 +47,7 @@ struct Rounds<'a> {
     checks: SmallVec<[Checks; 16]>,
 }
 
-/// The steps that are done only once per request for a partition.
+/// A partition's permission check and follower report, which are done only once per request.
 #[derive(Clone, Copy, Default)]
 struct Checks {
     /// The error if the client may not read the partition.

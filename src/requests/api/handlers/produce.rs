@@ -515,19 +515,24 @@ async fn start_deferred(call: &Call, batch_context: BatchContext<'_>, topics: &m
 async fn resume_check(
     call: &Call,
     deferred: &mut Deferred,
-    supplier: &mut SchemaLoader,
+    schema_loader: &mut SchemaLoader,
 ) -> Option<Check> {
     match deferred.check.take() {
         Some(Check::NeedsSchemas(lack)) => {
-            let supplied = supplier.supply(&call.context, Some(lack)).await;
+            let supplied = schema_loader.supply(&call.context, Some(lack)).await;
             deferred.granted = deferred.granted.and(supplied);
             None
         }
         Some(Check::Heavy(replica)) => {
             let records = deferred.data.records.clone().unwrap_or_default();
             Some(
-                produce_check::on_other_thread(call, replica, records, supplier.has_caught_up())
-                    .await,
+                produce_check::on_other_thread(
+                    call,
+                    replica,
+                    records,
+                    schema_loader.has_caught_up(),
+                )
+                .await,
             )
         }
         other => other,

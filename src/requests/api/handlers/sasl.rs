@@ -62,7 +62,7 @@ pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusa
             // try again with the same ones.
             Ok(Progress::Failed(failure)) if failure.is_temporary => return Answer::Close,
             Ok(Progress::Failed(failure)) => {
-                // The delay slows down guessing. `last` closes the connection after the answer.
+                // The delay slows down guessing. `then_close` closes the connection after the answer.
                 tokio::time::sleep(failure_delay(&call.session)).await;
                 return then_close(refused(
                     &call,

@@ -76,13 +76,13 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
 
     // Acquire records, unless the client is over its quota or only renews its locks.
     let settings = share_access::settings(call, &member);
-    let mut frame = ResponseFields {
+    let mut fields = ResponseFields {
         throttle_time_ms: 0,
         lock_timeout_ms: settings.record_lock_duration_ms.value,
     };
     let mut taken = Vec::new();
     if let Some(throttle_ms) = fetch::throttle_if_over_quota(call) {
-        frame.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
+        fields.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
     } else if !is_renewal {
         // Mode 0 acquires whole batches, and mode 1 keeps to the limit of records.
         let is_strict = match acquire_mode {
@@ -103,7 +103,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     if plan.is_last() {
         share_end::end(&call.context, &member);
     }
-    Ok(share_answer::build(call, frame, taken, &applied).await)
+    Ok(share_answer::build(call, fields, taken, &applied).await)
 }
 
 /// Acquires records of the plan's partitions, or waits for some.

@@ -124,7 +124,7 @@ async fn create(call: &Call, mut topics: Vec<CreatableTopic>) -> Result<(), Stri
     }
 
     // Where the application leaves the replication factor open (-1), this broker's default applies.
-    // That may be -1 too, and then the controller chooses.
+    // If that default is only 1, the factor stays -1, and the controller chooses.
     for topic in topics.iter_mut().filter(|topic| topic.replication_factor == -1) {
         topic.replication_factor = call.context.config.load().added_replication_factor();
     }

@@ -77,7 +77,8 @@ pub(super) struct Mask {
     source: Option<Source>,
     /// The topic's settings, if it has pseudonyms or lists what readers get.
     details: Option<ConfigMap>,
-    /// Whether the reader is the writer of a table, which gives up on a schema after some time.
+    /// Whether the reader waits for a missing schema itself, and gives up after some time. The
+    /// writer of a table does.
     reader_awaits_schemas: bool,
 }
 
