@@ -186,6 +186,7 @@ async fn take_back(cluster: &mut Cluster, parsed: &Parsed) -> Result<i32, Failur
     let mut plans = Vec::new();
     for (entry, plan) in planned {
         match plan {
+            // With several acts, one that fails does not stop the others.
             Err(error) if act_count == 1 => return Err(failure(error)),
             Err(error) => say_line(&format!(
                 "Cannot undo {}: {}: {}",

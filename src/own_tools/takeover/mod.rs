@@ -60,58 +60,60 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         .transpose()
         .map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
 
-    let seen = look::before_stop(cluster).await?;
+    let state = look::before_stop(cluster).await?;
     // Going back to Kafka must also work without a quorum.
-    if seen.active().is_none() && target == Software::Vltava {
+    if state.active().is_none() && target == Software::Vltava {
         return Err(Failure::new("no controller is active, and nothing was stopped"));
     }
-    let layout = layout_of(&seen);
-    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    let layout = layout_of(&state);
+    let mut remaining = rolling::members(parsed, cluster, &layout).await?;
     let mut watcher = Watcher { cluster, controllers, time_limit };
     // Ask each node which program it runs.
-    let survey = survey(&mut watcher, &seen, &left, parsed).await;
+    let survey = survey(&mut watcher, &state, &remaining, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
-    // `left` are the nodes to replace. Those in `plan.kept` run the target program already.
-    left.retain(|member| !plan.kept.contains(&member.id));
+    // The nodes in `plan.kept` run the target program already.
+    remaining.retain(|member| !plan.kept.contains(&member.id));
     // Check that the operator's commands can be filled in for each of these nodes.
-    commands.check_for(&left)?;
+    commands.check_for(&remaining)?;
 
-    let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
+    let obstacles = obstacles(&mut watcher, &commands, &remaining, target).await?;
     // Assess the harm as if the unhealthy nodes had recovered, or stopping any other node would look
     // harmful. The other nodes are stopped only after that recovery anyway. Nodes that are down are
     // not assessed, since starting them can only help.
-    let harm = Harm::assess(&seen, &layout.with_recovered(&survey.unhealthy), &plan.running(&left));
+    let harm =
+        Harm::assess(&state, &layout.with_recovered(&survey.unhealthy), &plan.running(&remaining));
 
     if parsed.has("dry-run") {
-        let (text, nodes) = report::plan(left, seen.active(), &harm);
+        let (text, nodes) = report::plan(remaining, state.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
         say(&if parsed.has("json") {
             format!("{json}\n")
         } else {
-            text + &kept(&plan, target) + &lines(&obstacles)
+            text + &kept_line(&plan, target) + &obstacle_lines(&obstacles)
         });
         harm.refuse_unless(survey.accepts_harm)?;
         return Ok(if obstacles.is_empty() || parsed.has("accept-obstacles") { 0 } else { FAILED });
     }
 
-    complain(&lines(&obstacles));
+    complain(&obstacle_lines(&obstacles));
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
         return Err(Failure::new("nothing was stopped. --accept-obstacles continues anyway"));
     }
     let accepts_harm = survey.accepts_harm;
     harm.refuse_unless(accepts_harm)?;
-    complain(&kept(&plan, target));
+    complain(&kept_line(&plan, target));
 
-    let mut takeover = Takeover { watcher, commands, target, accepts_harm, left, done: Vec::new() };
+    let mut takeover =
+        Takeover { watcher, commands, target, accepts_harm, remaining, done: Vec::new() };
     let surprise = takeover.run(&plan).await.err();
-    let Takeover { done, left, .. } = &takeover;
-    Ok(Outcome { verb: "replaced", done, left, surprise }.print(parsed.has("json")))
+    let Takeover { done, remaining, .. } = &takeover;
+    Ok(Outcome { verb: "replaced", done, left: remaining, surprise }.print(parsed.has("json")))
 }
 
 /// Asks each node for its program.
 async fn survey(
     watcher: &mut Watcher<'_>,
-    seen: &ClusterState,
+    state: &ClusterState,
     members: &[Member],
     parsed: &Parsed,
 ) -> Survey {
@@ -125,8 +127,8 @@ async fn survey(
     }
     Survey {
         software,
-        unhealthy: seen.unhealthy_nodes(),
-        has_quorum: seen.active().is_some(),
+        unhealthy: state.unhealthy_nodes(),
+        has_quorum: state.active().is_some(),
         is_named: parsed.has("nodes"),
         accepts_harm: parsed.has("accept-harm"),
     }
@@ -136,11 +138,11 @@ async fn survey(
 async fn obstacles(
     watcher: &mut Watcher<'_>,
     commands: &Commands,
-    left: &[Member],
+    remaining: &[Member],
     target: Software,
 ) -> Result<Vec<String>, Failure> {
     let mut obstacles = Vec::new();
-    if !left.is_empty() {
+    if !remaining.is_empty() {
         let asking = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
         obstacles = match tokio::time::timeout(OBSTACLES_TIMEOUT, asking).await {
             Ok(found) => found?,
@@ -149,7 +151,7 @@ async fn obstacles(
     }
 
     let Some(template) = &commands.check else { return Ok(obstacles) };
-    for member in left {
+    for member in remaining {
         let command = order::command(template, member).map_err(Failure::misread)?;
         if let Err(why) = shell::run(&command, Instant::now() + watcher.time_limit).await {
             obstacles.push(format!("node {} fails its check: {why}", member.id));
@@ -158,7 +160,7 @@ async fn obstacles(
     Ok(obstacles)
 }
 
-fn kept(plan: &Plan, target: Software) -> String {
+fn kept_line(plan: &Plan, target: Software) -> String {
     if plan.kept.is_empty() {
         String::new()
     } else {
@@ -166,6 +168,6 @@ fn kept(plan: &Plan, target: Software) -> String {
     }
 }
 
-fn lines(obstacles: &[String]) -> String {
+fn obstacle_lines(obstacles: &[String]) -> String {
     obstacles.iter().map(|obstacle| format!("obstacle: {obstacle}\n")).collect()
 }

@@ -28,7 +28,7 @@ pub(super) struct Takeover<'a> {
     pub(super) target: Software,
     /// Whether the operator accepts that partitions are unavailable while a node is stopped.
     pub(super) accepts_harm: bool,
-    pub(super) left: Vec<Member>,
+    pub(super) remaining: Vec<Member>,
     pub(super) done: Vec<NodeId>,
 }
 
@@ -42,31 +42,35 @@ impl Takeover<'_> {
     /// Replaces all nodes that are left: first those that are down, then the one that the plan marks as
     /// faulty, and then each of the others once the cluster is healthy.
     pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
-        let members = self.left.clone();
-        let down: Vec<_> =
-            self.left.iter().filter(|member| plan.down.contains(&member.id)).cloned().collect();
+        let members = self.remaining.clone();
+        let down: Vec<_> = self
+            .remaining
+            .iter()
+            .filter(|member| plan.down.contains(&member.id))
+            .cloned()
+            .collect();
         self.start_all(&down).await?;
-        if let Some(member) = self.left.iter().find(|member| plan.faulty == Some(member.id)) {
+        if let Some(member) = self.remaining.iter().find(|member| plan.faulty == Some(member.id)) {
             self.replace(&member.clone()).await?;
         }
 
         // The nodes were listed without an active controller, so the list may be incomplete.
         if plan.is_partial {
-            self.left.clear();
+            self.remaining.clear();
             return Err("the quorum is back: run the same command again for the other nodes".into());
         }
 
-        while !self.left.is_empty() {
-            let seen = self.watcher.await_healthy().await?;
-            if let Some(index) = order::next(&self.left, seen.active()) {
+        while !self.remaining.is_empty() {
+            let state = self.watcher.await_healthy().await?;
+            if let Some(index) = order::next(&self.remaining, state.active()) {
                 // Compute the harm again: a takeover may last for hours, in which topics are created and changed.
                 let harm = report::Harm::assess(
-                    &seen,
-                    &layout_of(&seen),
-                    std::slice::from_ref(&self.left[index]),
+                    &state,
+                    &layout_of(&state),
+                    std::slice::from_ref(&self.remaining[index]),
                 );
                 harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
-                self.replace(&self.left[index].clone()).await?;
+                self.replace(&self.remaining[index].clone()).await?;
             }
         }
 
@@ -163,7 +167,7 @@ impl Takeover<'_> {
     }
 
     fn finish(&mut self, id: NodeId) {
-        self.left.retain(|member| member.id != id);
+        self.remaining.retain(|member| member.id != id);
         self.done.push(id);
     }
 }

@@ -182,9 +182,9 @@ fn joins_and_leaves(generations: &[Generation]) -> BTreeMap<&Client, JoinsAndLea
 }
 
 /// Returns the cause of many rebalances: the client that has left most often, and why it probably does,
-/// judging by how long it stays. If `moves` is empty, the members have not changed.
-fn cause_of_rebalances(moves: &BTreeMap<&Client, JoinsAndLeaves>) -> Cause {
-    let busiest = moves.iter().max_by_key(|(_, moves)| moves.stays.len());
+/// judging by how long it stays. Without `suspects`, the members have not changed.
+fn cause_of_rebalances(suspects: &BTreeMap<&Client, JoinsAndLeaves>) -> Cause {
+    let busiest = suspects.iter().max_by_key(|(_, moves)| moves.stays.len());
     let Some((client, moves)) = busiest else {
         return Cause::new("members rejoin although none has joined or left").next(
             "look for changes of their subscriptions, and of the partitions of their topics; the logs of the \

@@ -167,9 +167,9 @@ fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
         .iter()
         .rev()
         .max_by_key(|replica| if can_compare { comparable_end(replica, facts) } else { None });
-    let Some(&&Replica { id, holding, end: listed, .. }) = best else { return cause };
-    let offset = holding.and_then(Holding::end).map(|end| end.offset).or(listed);
-    let lost = offset.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
+    let Some(&&Replica { id, holding, end: listed_end, .. }) = best else { return cause };
+    let log_end = holding.and_then(Holding::end).map(|end| end.offset).or(listed_end);
+    let lost = log_end.map_or("that it lacks".to_owned(), |end| format!("from offset {end} on"));
 
     let price = if can_compare {
         format!(

@@ -142,7 +142,7 @@ pub(crate) fn load(
     }
 
     let Some(mut settings) = resolve(sources, process, findings) else {
-        return unloaded(Loaded::default(), findings);
+        return without_config(Loaded::default(), findings);
     };
     if way == Way::In && strimzi::is_from_operator(&settings) {
         // Under Strimzi's operator, Vltava's image adds the listener for metrics itself.
@@ -160,7 +160,7 @@ pub(crate) fn load(
         back::check_file(&written.settings, findings);
     }
     let Some(config) = keys::build_config(&mut settings, &file, way, findings) else {
-        return unloaded(loaded, findings);
+        return without_config(loaded, findings);
     };
 
     match way {
@@ -200,7 +200,7 @@ pub(crate) fn load(
 }
 
 /// Reports that the rest cannot be checked without a configuration.
-fn unloaded(loaded: Loaded, findings: &mut Findings) -> Loaded {
+fn without_config(loaded: Loaded, findings: &mut Findings) -> Loaded {
     let cause = "they cannot be checked while settings are invalid";
     findings.unchecked(
         "setting",

@@ -16,7 +16,7 @@ use vltava_protocol::events::{Kind, Question};
 const WATCH: Duration = Duration::from_secs(6);
 
 /// Answers `why group` from the consumer group's state and its latest generations. If the group is
-/// rebalancing, it first waits up to `time` for that to end.
+/// rebalancing, it first waits for that to end: up to `time`, or by default twice `WATCH`.
 pub(in crate::why) async fn group(
     cluster: &mut Cluster,
     name: &str,

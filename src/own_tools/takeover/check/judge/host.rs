@@ -56,15 +56,15 @@ fn check_packaged_units(config: &Config, user: &User, findings: &mut Findings) {
 /// Reports the ports that the new node could not open: one that another of its settings has too, one
 /// that needs a privilege, and one that the check has failed to open.
 fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
-    // `is_own` marks the ports that only Vltava opens. They do not matter when going back to Kafka.
+    // The ports that only Vltava opens do not matter when going back to Kafka.
     let ports: Vec<_> =
-        machine.ports.iter().filter(|port| way == Way::In || !port.is_own).collect();
+        machine.ports.iter().filter(|port| way == Way::In || !port.is_vltava_only).collect();
 
     for (index, port) in ports.iter().enumerate() {
         let key = &port.key;
         let number = port.number;
         if let Some(other) =
-            ports.iter().take(index).find(|other| port.is_own && other.number == number)
+            ports.iter().take(index).find(|other| port.is_vltava_only && other.number == number)
         {
             findings.obstacle(
                 "port",
@@ -72,8 +72,8 @@ fn check_ports(machine: &Host, user: &User, way: Way, findings: &mut Findings) {
                 format!("port {number} is also that of {}", other.key),
                 "choose another port",
             );
-        } else if user.id != 0 && number < machine.first_free_port {
-            // A port below `first_free_port` needs a privilege. If the old node holds the port, it has
+        } else if user.id != 0 && number < machine.first_unprivileged_port {
+            // A port below `first_unprivileged_port` needs a privilege. If the old node holds the port, it has
             // that privilege, and the new one may be started in the same way.
             let level = if port.is_held { Level::Difference } else { Level::Obstacle };
             let cause = format!("the user {} needs a privilege for port {number}", user.name);

@@ -73,13 +73,14 @@ fn check_jvm(process: &Process, loaded: &Loaded, findings: &mut Findings) {
     // needs too, but that the environment of this check lacks. Passwords are never printed.
     for (name, value) in &loaded.missing_switches {
         let value = if name.ends_with("Password") { "…" } else { value };
-        let by_file = if name == JAAS_FILE {
+        let alternative = if name == JAAS_FILE {
             format!(", or write {name}={value} into the file")
         } else {
             String::new()
         };
-        let next =
-            format!("put -D{name}={value} into KAFKA_OPTS, for Vltava and for this check{by_file}");
+        let next = format!(
+            "put -D{name}={value} into KAFKA_OPTS, for Vltava and for this check{alternative}"
+        );
         findings.obstacle(
             "jvm-switch",
             format!("-D{name}"),

@@ -32,8 +32,10 @@ pub(crate) struct Estimate {
     needs_recovery: bool,
     /// How long Kafka's controller keeps the session of a broker that was killed.
     session_ms: u64,
-    /// The bytes of records that the check has read, and the bytes that it has skipped.
-    sample: (u64, u64),
+    /// The bytes of records that the check has read.
+    read_bytes: u64,
+    /// The bytes of records that the check has skipped.
+    skipped_bytes: u64,
     /// The bytes written to the node's logs per second, if that was measured.
     pub(crate) write_rate: Option<u64>,
 }
@@ -64,7 +66,7 @@ impl Estimate {
         // The measured time for a start in microseconds: a fixed part, and one for each partition.
         let (base_us, each_us) = if way == Way::In { VLTAVA_START_US } else { KAFKA_START_US };
         // Recovery is taken to be as fast as this check's own reading of records.
-        let recovery =
+        let recovery_seconds =
             records.took.as_secs_f64() * unsynced_bytes as f64 / records.bytes.max(1) as f64;
         let session_ms = config.value("broker.session.timeout.ms").and_then(|value| value.as_i64());
 
@@ -78,7 +80,7 @@ impl Estimate {
                 .sum(),
             start_ms: (base_us + each_us * partitions as u64) / 1000 + metadata.as_millis() as u64,
             unsynced_bytes,
-            recovery_ms: if records.bytes == 0 { 0 } else { (recovery * 1000.0) as u64 },
+            recovery_ms: if records.bytes == 0 { 0 } else { (recovery_seconds * 1000.0) as u64 },
             // The node has stopped uncleanly if a directory with replicas is not locked, as it is
             // while the node runs, and lacks the marker file of a clean stop.
             needs_recovery: dirs
@@ -90,7 +92,8 @@ impl Estimate {
             } else {
                 0
             },
-            sample: (records.bytes, records.skipped_bytes),
+            read_bytes: records.bytes,
+            skipped_bytes: records.skipped_bytes,
             write_rate: None,
         }
     }
@@ -131,11 +134,10 @@ impl Estimate {
             ));
         }
         lines.push("before that the old node stops, as in a rolling restart".to_owned());
-        let (read, skipped) = self.sample;
-        if skipped > 0 {
+        if self.skipped_bytes > 0 {
             lines.push(format!(
                 "the check has read {} of the records: --all-records reads all",
-                size(read)
+                size(self.read_bytes)
             ));
         }
         lines
@@ -150,8 +152,8 @@ impl Estimate {
             "partitions": self.partitions,
             "bytes": self.bytes,
             "unsynced_bytes": self.unsynced_bytes,
-            "read_bytes": self.sample.0,
-            "unread_bytes": self.sample.1,
+            "read_bytes": self.read_bytes,
+            "unread_bytes": self.skipped_bytes,
             "written_bytes_per_second": self.write_rate,
         })
     }

@@ -96,7 +96,7 @@ pub(super) fn way_in(facts: &Facts, findings: &mut Findings) {
 /// Compares the request versions of each node with Vltava's. Reports nodes that Vltava cannot talk to,
 /// controllers that would refuse forwarded requests, and that very old clients would be refused.
 fn check_apis(facts: &Facts, findings: &mut Findings) {
-    let mut forwarded = BTreeSet::new();
+    let mut refused_if_forwarded = BTreeSet::new();
     let mut has_old_clients = false;
     for (node, versions) in &facts.apis {
         // Only a broker in ZooKeeper mode takes LeaderAndIsr.
@@ -127,17 +127,17 @@ fn check_apis(facts: &Facts, findings: &mut Findings) {
             // A broker forwards such a request to the controller in the version that the client
             // has chosen. So Vltava may forward a version that this node does not know.
             if api.is_forwardable() && max < *supported.end() {
-                forwarded.insert(api.name());
+                refused_if_forwarded.insert(api.name());
             }
             // This node still serves versions of Fetch that Vltava refuses, so old clients may exist.
             has_old_clients |= api == ApiKey::Fetch && min < *supported.start();
         }
     }
 
-    if !forwarded.is_empty() {
+    if !refused_if_forwarded.is_empty() {
         let cause = format!(
             "a controller of this Kafka refuses the newest versions of {}, which clients may send to a Vltava broker",
-            list(forwarded)
+            list(refused_if_forwarded)
         );
         findings.difference(
             "release",

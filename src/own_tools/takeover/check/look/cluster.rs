@@ -316,6 +316,7 @@ fn controller_addresses(config: &Config, image: Option<&Image>) -> Vec<String> {
 /// and login, and notes those that refuse them. A single unreachable node is left to the health
 /// check. Only if none is reached are these connections noted as unchecked.
 async fn try_connections(kind: &str, addresses: &[String], security: &Security, facts: &mut Facts) {
+    // A node that refuses the login or the certificate has been reached too.
     let mut is_reached = false;
     let mut last_error = Ok(());
     for address in addresses.iter().take(TRIED_MAX) {

@@ -19,7 +19,7 @@ pub(crate) struct Port {
     pub(crate) key: String,
     pub(crate) number: u16,
     /// Whether only Vltava opens this port.
-    pub(crate) is_own: bool,
+    pub(crate) is_vltava_only: bool,
     /// Whether the running node holds the port, and so frees it when it stops.
     pub(crate) is_held: bool,
     /// The error of a trial to open the port.
@@ -31,7 +31,7 @@ pub(crate) struct Port {
 pub(crate) struct Host {
     pub(crate) ports: Vec<Port>,
     /// The lowest port that needs no privilege.
-    pub(crate) first_free_port: u16,
+    pub(crate) first_unprivileged_port: u16,
     /// The hard limit of open files of this process.
     pub(crate) files_max: u64,
     /// Directories on the way to the node's files that its user may not enter.
@@ -54,7 +54,10 @@ pub(crate) fn look(
     let port_start = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let mut machine = Host {
         ports: ports(config, process, dirs.iter().any(|dir| dir.is_locked)),
-        first_free_port: port_start.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(1024),
+        first_unprivileged_port: port_start
+            .ok()
+            .and_then(|text| text.trim().parse().ok())
+            .unwrap_or(1024),
         files_max: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         ..Host::default()
     };
@@ -103,7 +106,7 @@ fn walk(path: &Path, depth: usize, user: &User, denied: &mut Vec<PathBuf>) {
 /// Lists the ports of the node, and tries to open those that the running node does not hold. If its
 /// process cannot be inspected, `is_running` serves to guess which those are.
 ///
-/// A port `is_own` if only Vltava opens it, which is so for its HTTP listeners.
+/// The HTTP listeners are marked as `is_vltava_only`, because Kafka does not open them.
 fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Port> {
     let held = process.and_then(|process| process.ports.as_ref());
     let exporter = process.and_then(|process| process.line.exporter_port());
@@ -115,7 +118,7 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
     let is_vltava = process.is_some_and(|process| process.line.is_vltava);
 
     let mut ports = Vec::new();
-    for (key, (host, number), is_own) in listeners.chain(http_listeners) {
+    for (key, (host, number), is_vltava_only) in listeners.chain(http_listeners) {
         // Port 0 lets the system choose a free one.
         if number == 0 {
             continue;
@@ -124,11 +127,11 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
             Some(held) => held.contains(&number),
             // The guess: a running node holds Kafka's listeners. It holds an HTTP port only if it
             // is Vltava, or if Kafka's JMX exporter uses that same port.
-            None => is_running && (!is_own || is_vltava || exporter == Some(number)),
+            None => is_running && (!is_vltava_only || is_vltava || exporter == Some(number)),
         };
         let host = if host.is_empty() { "0.0.0.0" } else { host };
         let refusal = if is_held { None } else { TcpListener::bind((host, number)).err() };
-        ports.push(Port { key, number, is_own, is_held, refusal });
+        ports.push(Port { key, number, is_vltava_only, is_held, refusal });
     }
     ports
 }
