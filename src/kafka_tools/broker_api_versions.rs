@@ -50,8 +50,8 @@ async fn print_each(
     wait: Duration,
 ) -> Result<bool, Exception> {
     let mut have_all_answered = true;
-    // DescribeCluster, without the brokers that are fenced.
-    let described = cluster.describe(controllers, false).await?;
+    let includes_fenced = false;
+    let described = cluster.describe(controllers, includes_fenced).await?;
     for broker in described.brokers {
         let id = broker.broker_id;
         let head = format!(

@@ -32,18 +32,18 @@ fn execute(args: &[String]) -> Result<(), Stop> {
     let offsets = offsets(&given)?;
 
     say("Executing records delete operation\n");
-    let marks = tool::run(delete(&mut cluster, offsets));
+    let low_watermarks = tool::run(delete(&mut cluster, offsets));
     say("Records delete operation completed:\n");
 
     // `shortened` names the partitions that succeeded, for the note at the end about what was
     // destroyed.
     let mut shortened = Vec::new();
-    for (partition, mark) in marks {
+    for (partition, mark) in low_watermarks {
         match mark {
             Ok(mark) => shortened.push(format!("{partition} before offset {mark}")),
             Err(_) => {
-                // The first line appears only when the tool imitates Kafka's. The second makes it
-                // fail only when it does not.
+                // `begin_error` prints only when the tool imitates Kafka's. Under Vltava's own
+                // conventions, `note_soft_failure` makes the tool fail instead.
                 vltava_tools::output::begin_error(&format!(
                     "ERROR The records of {partition} were not deleted.\n"
                 ));

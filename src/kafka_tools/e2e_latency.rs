@@ -130,12 +130,12 @@ async fn measure(options: Options) -> Result<(), Exception> {
     let mut latencies = Vec::with_capacity(usize::try_from(options.records).unwrap_or(0));
     let mut total = Duration::ZERO;
     // All records are alike: their keys, values and header keys are prefixes of one run of letters.
-    // A negative size of the headers' values makes them null.
     let letters = vec![b'x'; options.size.max(options.key_size).max(options.header_key_size)];
-    let part = |size: usize| letters.get(..size).unwrap_or_default();
+    let letters_of_size = |size: usize| letters.get(..size).unwrap_or_default();
     let header_value = vec![b'h'; usize::try_from(options.header_size).unwrap_or(0)];
+    // A negative size makes the headers' values null.
     let header_value = (options.header_size >= 0).then_some(header_value.as_slice());
-    let headers = vec![(part(options.header_key_size), header_value); options.headers];
+    let headers = vec![(letters_of_size(options.header_key_size), header_value); options.headers];
 
     let mut progress = Progress::beside_output("records", options.records);
     for number in 0..options.records {
@@ -143,8 +143,8 @@ async fn measure(options: Options) -> Result<(), Exception> {
         let start = Instant::now();
         let record = Record {
             timestamp: Clock::System.now(),
-            key: (options.key_size > 0).then(|| part(options.key_size)),
-            value: Some(part(options.size)),
+            key: (options.key_size > 0).then(|| letters_of_size(options.key_size)),
+            value: Some(letters_of_size(options.size)),
             headers: &headers,
         };
 

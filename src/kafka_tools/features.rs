@@ -1,6 +1,6 @@
 //! `kafka-features`: describes and changes the levels of features, with Kafka's options, output and exit codes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::features::{FEATURES, Feature, METADATA_VERSION, MetadataVersion};
@@ -115,7 +115,9 @@ async fn describe(
         Some(id) => {
             // For an unknown node, fail at once with the error that Kafka's tool gives after its
             // timeout.
-            let nodes = cluster.describe(parsed.has("bootstrap-controller"), true).await?.brokers;
+            let lists_controllers = parsed.has("bootstrap-controller");
+            let includes_fenced = true;
+            let nodes = cluster.describe(lists_controllers, includes_fenced).await?.brokers;
             if !nodes.iter().any(|node| node.broker_id == id) {
                 let why = "Timed out waiting for a node assignment. Call: describeFeatures";
                 return Err(Exception::from(ClientError::Timeout(why.to_owned())));
@@ -198,12 +200,8 @@ async fn change(cluster: &mut Cluster, parsed: &Parsed) -> Result<(), Exception>
             answer.results.iter().find(|result| result.feature == *name).map_or(Ok(()), |result| {
                 ClientError::check(result.error_code, result.error_message.clone())
             });
-        let error = feature_outcome
-            .err()
-            .map(|error| error.to_string())
-            .or_else(|| overall.as_ref().err().map(ToString::to_string));
-        if let Some(error) = error {
-            failures.insert(name.clone(), error);
+        if let Err(error) = feature_outcome.as_ref().and(overall.as_ref()) {
+            failures.insert(name.clone(), error.to_string());
         }
     }
     report(parsed.command, &levels, &failures, validate_only)
@@ -253,12 +251,10 @@ fn requested_levels(parsed: &Parsed) -> Result<Levels, Exception> {
         for name in features {
             levels.insert(name.clone(), 0);
         }
-        let distinct: BTreeSet<_> = features.iter().collect();
-        if let Some(twice) = distinct
-            .iter()
-            .find(|name| features.iter().filter(|feature| feature == *name).count() > 1)
-        {
-            return Err(twice_given(twice));
+        let is_repeated =
+            |name: &&String| features.iter().filter(|other| other == name).count() > 1;
+        if let Some(repeated) = levels.keys().find(is_repeated) {
+            return Err(twice_given(repeated));
         }
     } else if let Some(text) = parsed.value("release-version") {
         if !features.is_empty() || parsed.has("metadata") {

@@ -121,24 +121,24 @@ async fn consume(options: Options) -> i32 {
 
     while remaining > 0 {
         let polled = tokio::select! {
-                    polled = consumer.poll(None) => polled,
-                    signal = &mut interrupt => {
-                        code = signal;
-        print_event("shutdown_requested", &json!({}));
-                        break;
-                    }
-                };
+            polled = consumer.poll(None) => polled,
+            signal = &mut interrupt => {
+                code = signal;
+                print_event("shutdown_requested", &json!({}));
+                break;
+            }
+        };
         // Print an event for each assignment and revocation that the poll has brought.
         print_rebalances(&mut consumer);
 
-        let taken = match polled {
+        let consumed = match polled {
             Ok(Some(chunk)) => {
                 consume_chunk(&mut consumer, &chunk, options.verbose, &mut remaining)
             }
             Ok(None) => continue,
             Err(thrown) => Err(thrown),
         };
-        if let Err(thrown) = taken {
+        if let Err(thrown) = consumed {
             // Kafka's tool prints the error, and still exits with 0.
             thrown.report_soft();
             break;

@@ -164,13 +164,13 @@ async fn consume(settings: Settings, options: Options) -> i32 {
         // A record counts only once the broker has answered its acknowledgement.
         acknowledged += print_outcomes(&mut consumer, &options);
 
-        let taken = match polled {
+        let printed = match polled {
             Ok(acquired) if acquired.is_empty() => continue,
             Ok(acquired) => print_and_acknowledge(&mut consumer, &acquired, &options, &mut renewed),
             Err(thrown) => Err(thrown),
         };
         // In the automatic mode, the acknowledgements go out with the next fetch.
-        let committed = match taken {
+        let committed = match printed {
             Ok(()) if options.mode != Mode::Auto => tokio::select! {
                 committed = consumer.commit() => committed,
                 signal = &mut interrupt => {
@@ -217,8 +217,8 @@ async fn set_reset(group: &str, reset: &str, options: &Options) -> Result<(), Ex
 /// Prints the events for the polled records, then acknowledges them.
 ///
 /// A record's offset selects its type of acknowledgement from `--ack-pattern`. A record that is
-/// renewed comes back, and then gets the next type. `renewed` holds that position in the pattern
-/// for each.
+/// renewed comes back, and then gets the next type. For each such record, `renewed` holds the
+/// position in the pattern at which it continues.
 fn print_and_acknowledge(
     consumer: &mut ShareConsumer,
     polled: &[Acquired],

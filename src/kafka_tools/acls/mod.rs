@@ -40,7 +40,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
 fn execute(options: &Options) -> Result<(), Stop> {
     let plan = match options.action {
         Action::Add => plan::to_add(&options.given)?,
-        Action::Remove => plan::to_remove(&options.given)?,
+        Action::Remove => plan::from_options(&options.given)?,
         Action::List => BTreeMap::new(),
     };
     let mut cluster = tool::admin_cluster(&options.given, options.server)?;

@@ -69,6 +69,8 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
 
     let has = |name: &str| given.has(name);
     let has_producer_resource = has("cluster") || has("transactional-id");
+    let has_consumer_resources = has("topic") && has("group");
+    let has_unused_resource = has_producer_resource && !has("producer");
     let refusals = [
         (
             has("principal") && !has("list"),
@@ -84,8 +86,7 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
             "The --idempotent option is only available if --producer is set",
         ),
         (
-            has("consumer")
-                && (!has("topic") || !has("group") || (!has("producer") && has_producer_resource)),
+            has("consumer") && (!has_consumer_resources || has_unused_resource),
             "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option \
              should be specified.",
         ),

@@ -92,20 +92,19 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
             pattern_type.name()
         )));
     }
-    let plan = to_remove(given)?;
+    let plan = from_options(given)?;
     if plan.values().any(BTreeSet::is_empty) {
         return Err(Stop::Usage("--add needs --allow-principal or --deny-principal.".to_owned()));
     }
     Ok(plan)
 }
 
-/// Returns the ACL entries that the command line describes, by resource. `--add` uses this too,
-/// with further checks. The operations come from `--preset`, from `--role`, from `--producer` and
-/// `--consumer`, or else from `--operation`.
+/// Returns the ACL entries that the command line describes, by resource. The operations come from
+/// `--preset`, from `--role`, from `--producer` and `--consumer`, or else from `--operation`.
 ///
 /// A resource has no entries if no principal is named, which for a removal means all of its
 /// entries.
-pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
+pub(super) fn from_options(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>>, Stop> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let resources = resources(given)?;
     if let Some(name) = given.value("preset")? {
@@ -126,9 +125,10 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
     let mut plan: BTreeMap<Resource, BTreeSet<Entry>> = BTreeMap::new();
     // Adds the entries for `operations` to each named resource of the type `kind`.
     let mut add = |kind: ResourceType, operations: &[Operation]| -> Result<(), Stop> {
-        let named = entries(given, &operations.iter().copied().map(Some).collect::<Vec<_>>())?;
+        let operations: Vec<_> = operations.iter().copied().map(Some).collect();
+        let granted = entries(given, &operations)?;
         for resource in resources.iter().filter(|resource| resource.resource_type == kind) {
-            plan.entry(resource.clone()).or_default().extend(named.iter().cloned());
+            plan.entry(resource.clone()).or_default().extend(granted.iter().cloned());
         }
         Ok(())
     };
@@ -147,9 +147,11 @@ pub(super) fn to_remove(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Ent
 
     // Otherwise `--operation` names the operations, and the default is all of them.
     if !producer && !consumer {
-        let named = given.values("operation");
-        let named: Vec<&str> = if named.is_empty() { vec!["All"] } else { named };
-        let operations: Vec<_> = named.iter().map(|name| operation(name)).collect();
+        let mut names = given.values("operation");
+        if names.is_empty() {
+            names.push("All");
+        }
+        let operations: Vec<_> = names.iter().map(|name| operation(name)).collect();
         check_operations(&resources, &operations)?;
         let entries = entries(given, &operations)?;
         plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect_map();
@@ -325,8 +327,8 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
     }
 
     // Kafka's protocol has no type of resource for roles. So the members of a role are stored as
-    // ACLs on a topic whose name is the role's after a reserved prefix. The user may write `Role:`
-    // before it.
+    // ACLs on a topic that is named by the reserved prefix `ROLES` and the role's name. The user
+    // may write the role as `NAME` or as `Role:NAME`.
     for role in given.values("role").into_iter().map(str::trim) {
         let name = format!("{ROLES}{}", role.strip_prefix(ROLE).unwrap_or(role));
         resources.insert(Resource { resource_type: ResourceType::Topic, name, pattern_type });

@@ -49,8 +49,8 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
         let names = added.iter().map(|(name, _)| name).chain(&deleted);
         check_loggers(cluster, options, &entity, names).await?;
     }
-    // The last argument says whether the operation deletes. Kafka's tool sends an empty value with
-    // that.
+    // The last argument of `operation` says whether it deletes the setting. For a deletion, Kafka's
+    // tool sends an empty value.
     let set = added.into_iter().map(|(name, value)| settings::operation(name, Some(value), false));
     let delete = deleted.iter().map(|name| settings::operation(name, Some(String::new()), true));
     let change = settings::change_by(resource_type, &entity, set.chain(delete));

@@ -51,20 +51,21 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
     let shows_all = options.given.has("all");
     let mut described = Vec::new();
     for entity in entities {
-        // Without `--all`, show only what is set on the entity itself: the settings whose source is
-        // the dynamic configuration of this kind of entity, or of its default.
-        let source = if shows_all { None } else { kind.source(entity.is_empty()) };
+        // Without `--all`, show only what is set on the entity itself, which a setting's source
+        // tells. Loggers have no source of their own, so all of them are shown.
+        let is_default_entity = entity.is_empty();
+        let wanted_source = if shows_all { None } else { kind.source(is_default_entity) };
         let mut configs = fetch_settings(cluster, options, &entity).await?;
-        configs.retain(|config| source.is_none_or(|source| source == config.config_source));
+        configs.retain(|config| wanted_source.is_none_or(|source| source == config.config_source));
         if is_json {
-            let name = if entity.is_empty() { None } else { Some(entity) };
+            let name = if is_default_entity { None } else { Some(entity) };
             let configs = Value::from_iter(configs.iter().map(setting_json));
             described.push(json!({"entity": {kind.singular(): name}, "configs": configs}));
             continue;
         }
 
         let which = if shows_all { "All" } else { "Dynamic" };
-        let mut text = if entity.is_empty() {
+        let mut text = if is_default_entity {
             format!("Default configs for {} in the cluster are:\n", kind.name())
         } else {
             format!("{which} configs for {} {entity} are:\n", kind.singular())

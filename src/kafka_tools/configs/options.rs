@@ -198,7 +198,8 @@ fn check(options: &Options) -> Result<(), String> {
             let kinds = kind.name();
             return Err(format!("{kinds} are named by a node's id, and {name} is not a number"));
         }
-        if kind == Kind::Ips && (name, 0).to_socket_addrs().is_err() {
+        let any_port = 0;
+        if kind == Kind::Ips && (name, any_port).to_socket_addrs().is_err() {
             return Err(format!("{name} is neither an IP address nor a known host"));
         }
     }
@@ -211,12 +212,10 @@ fn check(options: &Options) -> Result<(), String> {
             let kinds = kind.name();
             return Err(format!("{kinds} have no --entity-default to describe"));
         }
-        return match (kind, name) {
-            (Kind::BrokerLoggers, None) => {
-                Err("Describing broker-loggers needs a node's id".to_owned())
-            }
-            _ => Ok(()),
-        };
+        if kind == Kind::BrokerLoggers && name.is_none() {
+            return Err("Describing broker-loggers needs a node's id".to_owned());
+        }
+        return Ok(());
     }
 
     // The remaining checks are for `--alter`. The empty name stands for the default entity.
@@ -225,30 +224,27 @@ fn check(options: &Options) -> Result<(), String> {
             return Err("--alter needs --entity-name or --entity-default".to_owned());
         }
         // Of the entities with settings, only brokers have a default, so all others need a name.
-        // The test for brokers is that their default's settings have the source 3,
-        // `DYNAMIC_DEFAULT_BROKER_CONFIG`.
-        (kind, None | Some(""))
-            if kind.source(true) != Some(3) && kind.resource_type().is_some() =>
-        {
+        (kind, None | Some("")) if kind != Kind::Brokers && kind.resource_type().is_some() => {
             return Err(format!("Altering {} needs an entity's name", kind.name()));
         }
         _ => {}
     }
 
-    let add = given.has("add-config");
-    let file = given.has("add-config-file");
-    if add && file {
+    let adds_inline = given.has("add-config");
+    let adds_from_file = given.has("add-config-file");
+    if adds_inline && adds_from_file {
         return Err("--add-config and --add-config-file exclude each other".to_owned());
     }
-    if !add && !file && !given.has("delete-config") {
+    if !adds_inline && !adds_from_file && !given.has("delete-config") {
         return Err(
             "--alter needs a change: --add-config, --add-config-file or --delete-config".to_owned()
         );
     }
 
-    // Require one name per entity type: an extra name would be ignored, and only the first entity changed.
-    let names = given.in_order(&["entity-name", "entity-default"]).count();
-    if names == given.values("entity-type").len() {
+    // Require one name for each entity type. An extra name would be ignored, and only the first
+    // entity would be changed.
+    let name_count = given.in_order(&["entity-name", "entity-default"]).count();
+    if name_count == given.values("entity-type").len() {
         Ok(())
     } else {
         Err("Each --entity-type needs exactly one name".to_owned())

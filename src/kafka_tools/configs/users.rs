@@ -77,15 +77,12 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
     let with_client = options.kind == Kind::Clients || options.entities.len() == 2;
     let (what, whose) =
         if with_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
-    for (names, done) in [(&added, "added"), (&deleted, "deleted")] {
-        let unknown: Vec<&str> = names
-            .iter()
-            .copied()
-            .filter(|key| !is_quota(key) && (with_client || !is_scram(key)))
-            .collect();
+    let is_allowed = |key: &str| is_quota(key) || (!with_client && is_scram(key));
+    for (names, verb) in [(&added, "added"), (&deleted, "deleted")] {
+        let unknown: Vec<&str> = names.iter().copied().filter(|key| !is_allowed(key)).collect();
         if !unknown.is_empty() {
             return Err(Exception::plain(format!(
-                "Only {what} configs can be {done} for '{whose}' using --bootstrap-server. Unexpected config names: {}",
+                "Only {what} configs can be {verb} for '{whose}' using --bootstrap-server. Unexpected config names: {}",
                 unknown.join(",")
             )));
         }
@@ -95,7 +92,8 @@ fn check_keys(options: &Options, added: &Properties, deleted: &[String]) -> Resu
     if with_client || !all_keys().any(is_scram) {
         return Ok(());
     }
-    if options.entities.iter().any(|(_, name)| name.as_deref() == Some("")) {
+    let is_default_user = options.entities.iter().any(|(_, name)| name.as_deref() == Some(""));
+    if is_default_user {
         return Err(Exception::plain(
             "A SCRAM credential belongs to one user, and cannot be a default.",
         ));
@@ -282,12 +280,12 @@ fn format_quota(entry: Quota) -> String {
     format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
 }
 
-/// Prints the SCRAM credentials of `user`, or of all users. With `--json`, `described` is the list
-/// of JSON entries that the caller prints, and they are added to that instead.
+/// Prints the SCRAM credentials of `user`, or of all users. With `--json`, `json_entries` is the
+/// list of JSON entries that the caller prints, and they are added to that instead.
 async fn describe_credentials(
     cluster: &mut Cluster,
     user: Option<&str>,
-    mut described: Option<&mut Vec<Value>>,
+    mut json_entries: Option<&mut Vec<Value>>,
 ) -> Result<(), Exception> {
     let users = user
         .into_iter()
@@ -301,7 +299,8 @@ async fn describe_credentials(
             Ok(()) => {}
             // A user without credentials may still have quotas.
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => continue,
-            Err(error) if described.is_some() => return Err(error.into()),
+            // The line below must not be mixed into JSON.
+            Err(error) if json_entries.is_some() => return Err(error.into()),
             Err(error) => {
                 let thrown = Exception::from(error);
                 say(&format!(
@@ -314,18 +313,20 @@ async fn describe_credentials(
             }
         }
 
-        let shown = result.credential_infos.iter().map(|info| {
+        let credentials = result.credential_infos.iter().map(|info| {
             let name = Mechanism::from_id(info.mechanism).map_or("UNKNOWN", Mechanism::name);
             (name.to_owned(), format!("iterations={}", info.iterations))
         });
-        if let Some(entries) = &mut described {
+        if let Some(entries) = &mut json_entries {
             let entity = [(keys::USER.to_owned(), Some(user.clone()))];
-            entries.push(entity_json(entity, shown));
+            entries.push(entity_json(entity, credentials));
             continue;
         }
-        let shown =
-            shown.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ");
-        say(&format!("SCRAM credential configs for user-principal '{user}' are {shown}\n"));
+        let credentials = credentials
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
+            .join(", ");
+        say(&format!("SCRAM credential configs for user-principal '{user}' are {credentials}\n"));
     }
     Ok(())
 }

@@ -56,16 +56,16 @@ pub(crate) fn run(args: &[String]) -> i32 {
 
     let (count, code) = tool::run(async {
         // A search for a key first reads only the partition to which Java's partitioner sends that
-        // key, unless an option asks for other partitions. `consume` returns the count and the exit
-        // code.
+        // key, unless an option asks for other partitions.
         let key = if options.trusts_partitioner { formatter.key() } else { None };
-        match consume(&options, &formatter, key).await {
-            // No record was printed, and there was no error: that partition has no match. Search
-            // all partitions, since other clients partition differently, and the topic may have
-            // grown.
-            (0, 0) if key.is_some() => consume(&options, &formatter, None).await,
-            outcome => outcome,
+        let (count, code) = consume(&options, &formatter, key).await;
+
+        // If that partition has no match, search all partitions: other clients partition
+        // differently, and the topic may have grown.
+        if key.is_some() && count == 0 && code == 0 {
+            return consume(&options, &formatter, None).await;
         }
+        (count, code)
     });
 
     complain(&format!("Processed a total of {count} messages\n"));
@@ -104,8 +104,8 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
         Err(thrown) => return (0, thrown.report()),
     };
 
-    let poll = async |consumer: &mut Consumer, end| {
-        let polled = window.poll(consumer, end).await;
+    let poll = async |consumer: &mut Consumer, deadline| {
+        let polled = window.poll(consumer, deadline).await;
         // Discard the rebalance events, which this tool does not show, so that their queue does not grow.
         while consumer.event().is_some() {}
         polled
@@ -117,9 +117,10 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     let is_done = |consumer: &mut Consumer| window.is_done(consumer);
     let (count, mut code) = print_all(&mut consumer, max, timeout, is_done, poll, print).await;
 
-    // The loop ended before the end of the range, as after `--timeout-ms`. A script that asks for a
-    // range must learn that a part of it is missing.
-    if code == 0 && count < max && window.ends.is_some() && !window.is_done(&mut consumer) {
+    // The loop may have ended before the end of the range, as after `--timeout-ms`. A script that
+    // asks for a range must then learn that a part of it is missing.
+    let range_has_end = window.ends.is_some();
+    if code == 0 && count < max && range_has_end && !window.is_done(&mut consumer) {
         code = 1;
     }
     tool::unless_interrupted(consumer.close(), &mut code).await;
@@ -142,12 +143,12 @@ async fn print_all<C, R>(
     let mut count = 0;
     let mut code = 0;
     let mut interrupt = std::pin::pin!(tool::interrupted_or_hung_up());
-    let mut end = timeout.map(|timeout| Instant::now() + timeout);
+    let mut deadline = timeout.map(|timeout| Instant::now() + timeout);
 
     while count < max && !is_done(consumer) {
         let polled = tokio::select! {
-            polled = poll(consumer, end) => polled,
-            () = wait_until(end) => Ok(None),
+            polled = poll(consumer, deadline) => polled,
+            () = wait_until(deadline) => Ok(None),
             signal = &mut interrupt => {
                 code = signal;
                 break;
@@ -156,7 +157,7 @@ async fn print_all<C, R>(
         let records = match polled {
             Ok(Some(records)) => records,
             // The timeout is reported like an error, but leaves the exit code at 0.
-            Ok(None) if end.is_some_and(|end| Instant::now() >= end) => {
+            Ok(None) if deadline.is_some_and(|deadline| Instant::now() >= deadline) => {
                 vltava_tools::output::begin_error(TERMINATING);
                 complain(&format!("{}\n", timed_out()));
                 break;
@@ -180,13 +181,13 @@ async fn print_all<C, R>(
             }
         };
         drop(printing);
-        if let Err(end) = printed {
-            code = end.report();
+        if let Err(reason) = printed {
+            code = reason.report();
             break;
         }
 
         // The timeout starts again for each wait.
-        end = timeout.map(|timeout| Instant::now() + timeout);
+        deadline = timeout.map(|timeout| Instant::now() + timeout);
     }
     (count, code)
 }

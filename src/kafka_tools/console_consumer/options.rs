@@ -42,9 +42,10 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     check(&given)?;
 
     let partition: Option<PartitionId> = given.number("partition")?;
-    // `start` is where `--offset` puts a single partition. `consumer` has the consumer's
-    // properties, from a file and from the command line, each of which has a new and an old option.
+    // Where `--offset` starts in a single partition.
     let start = start(&given)?;
+    // The consumer's properties come from a file and from the command line. Each of these two
+    // options has a new and an old name.
     let mut consumer = tool::properties_given(
         &given,
         &["command-config", "consumer.config"],
@@ -64,11 +65,11 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let range = Range::parse(&given, named_group.is_some())?;
     let from_beginning =
         from_beginning || (range.is_some() && property(&consumer, "auto.offset.reset").is_none());
-    let has_no_group = named_group.is_none() && range.is_some();
+    let is_range_without_group = named_group.is_none() && range.is_some();
 
     // The options are appended to the properties, and so override them.
     let has_no_id = property(&consumer, "client.id").is_none();
-    let commits_by_default = property(&consumer, "enable.auto.commit").is_none();
+    let has_no_commit_setting = property(&consumer, "enable.auto.commit").is_none();
     let mut set = |name: &str, value: &str| consumer.push((name.to_owned(), value.to_owned()));
     set("bootstrap.servers", given.value("bootstrap-server")?.unwrap_or_default());
     if has_no_id {
@@ -85,7 +86,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         None => {
             // The tool gets a generated group, whose offsets are never needed again.
             set("group.id", &generated_group());
-            if commits_by_default {
+            if has_no_commit_setting {
                 set("enable.auto.commit", "false");
             }
         }
@@ -94,7 +95,7 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
     let formatting = formatting(&given, &consumer)?;
     let mut settings = Settings::new(subject, &consumer)?;
     // A single partition, and a range without `--group`, are read without joining a group.
-    if has_no_group || matches!(settings.subject, Subject::Partition(..)) {
+    if is_range_without_group || matches!(settings.subject, Subject::Partition(..)) {
         settings.group = None;
     }
 

@@ -93,9 +93,9 @@ pub(super) fn cut(
     let mut pieces = Vec::new();
     let mut piece = Piece::default();
     let mut count = 0;
-    let mut failed = None;
+    let mut format_error = None;
     // A piece ends once it has this many bytes, so the first ends after one record.
-    let mut piece_bytes = 1;
+    let mut piece_bytes_limit = 1;
     let outcome = chunk.for_each_record(|header, record, deliveries| {
         let topic = chunk.place().topic.as_str();
         let partition = chunk.place().partition;
@@ -108,7 +108,7 @@ pub(super) fn cut(
 
         if let Err(thrown) = formatter.format(&message, &mut piece.text) {
             if !skip(&thrown) {
-                failed = Some(thrown);
+                format_error = Some(thrown);
                 return ControlFlow::Break(());
             }
             piece.skipped.push(record.offset);
@@ -116,24 +116,25 @@ pub(super) fn cut(
 
         piece.records.push(record.offset);
         piece.next = record.offset + 1;
-        if piece.text.len() >= piece_bytes {
+        if piece.text.len() >= piece_bytes_limit {
             pieces.push(std::mem::take(&mut piece));
-            piece_bytes = (piece_bytes * GROWTH).min(PIECE_BYTES_MAX);
+            piece_bytes_limit = (piece_bytes_limit * GROWTH).min(PIECE_BYTES_MAX);
         }
         count += 1;
         if count < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
 
-    let outcome = match (outcome, failed) {
+    let outcome = match (outcome, format_error) {
         (_, Some(thrown)) => Err(Failure::Record(thrown)),
         (Err(error), None) => Err(Failure::Chunk(error)),
         (Ok(next), None) => Ok(next),
     };
     // Add the last piece. After a success it is added even if it is empty, because its `next` moves
     // the position past records at the chunk's end that are not printed, such as control records.
-    let next = outcome.as_ref().map_or(piece.next, |next| *next);
-    if outcome.is_ok() || !piece.records.is_empty() {
-        pieces.push(Piece { next, ..piece });
+    match outcome {
+        Ok(next) => pieces.push(Piece { next, ..piece }),
+        Err(_) if !piece.records.is_empty() => pieces.push(piece),
+        Err(_) => {}
     }
     (pieces, outcome.map(|_| ()))
 }

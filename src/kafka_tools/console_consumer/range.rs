@@ -62,32 +62,35 @@ impl Range {
         // These options choose their own start, so they cannot be combined with a group.
         let mut seeking_options =
             ["last", "since", "until"].into_iter().chain(super::search::OPTIONS);
-        match seeking_options.find(|name| given.has(name)) {
-            Some(name) if has_group => {
-                return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
-            }
-            None if !given.has("exit-at-end") => return Ok(None),
-            _ => {}
+        let seeking_option = seeking_options.find(|name| given.has(name));
+        if has_group && let Some(name) = seeking_option {
+            return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
+        }
+        if seeking_option.is_none() && !given.has("exit-at-end") {
+            return Ok(None);
         }
 
-        let wrong = |name: &str, takes: &str, text: &str| {
+        let invalid_value = |name: &str, takes: &str, text: &str| {
             Stop::Usage(format!("--{name} takes {takes}, not '{text}'."))
         };
         let now = Clock::System.now();
         let time = |name: &str| {
             let takes = time::MOMENTS;
-            let read = |text| time::parse_moment(text, now).ok_or_else(|| wrong(name, takes, text));
+            let read = |text| {
+                time::parse_moment(text, now).ok_or_else(|| invalid_value(name, takes, text))
+            };
             given.value(name)?.map(read).transpose()
         };
-        let count =
-            |text: &str| text.parse().map_err(|_| wrong("last", "a number from 0 up", text));
+        let parse_count = |text: &str| {
+            text.parse().map_err(|_| invalid_value("last", "a number from 0 up", text))
+        };
         let since = time("since")?;
         let until = time("until")?;
         if since.zip(until).is_some_and(|(since, until)| since >= until) {
             return Err(Stop::Usage("--since must be earlier than --until.".to_owned()));
         }
         Ok(Some(Self {
-            last: given.value("last")?.map(count).transpose()?,
+            last: given.value("last")?.map(parse_count).transpose()?,
             since,
             until,
             // A search stops at the present end of the partitions, unless `--until` gives it an
@@ -111,14 +114,8 @@ impl Range {
     ) -> Result<(Consumer, Window), Exception> {
         let mut cluster = settings.cluster();
         let mut to_read = partitions(&mut cluster, &settings).await?;
-        // With fewer than two partitions there is nothing to choose.
-        if let Some((key, count @ 2..)) = key.zip(u32::try_from(to_read.len()).ok()) {
-            let partition = vltava_client::partitioner::partition_of(key.as_bytes(), count);
-            to_read.retain(|place| u32::try_from(place.partition) == Ok(partition));
-            vltava_tools::complain(&format!(
-                "Searching partition {partition}, where Java's producers put this key, and the others only if it has none. \
-                 --all-partitions searches all.\n"
-            ));
+        if let Some(key) = key {
+            keep_partition_of_key(&mut to_read, key);
         }
 
         // The range ends at the offsets that the partitions have at this moment.
@@ -145,7 +142,7 @@ impl Range {
         }
 
         // Find the offset at which each partition starts: by `--since`, by `--offset`, or else by
-        // `auto.offset.reset`, of which `Younger` is the form `by_duration`.
+        // `auto.offset.reset`. `Younger` stands for its value `by_duration`.
         let mut starts = match (self.since, &settings.subject) {
             (Some(since), _) => list_offsets(since).await?,
             (None, Subject::Partition(_, _, Start::Time(time))) => list_offsets(*time).await?,
@@ -178,7 +175,9 @@ impl Range {
         // move of a position, from which the window learns that a partition has reached its end.
         settings.auto_commit = true;
         settings.reset = Some(Reset::Earliest);
-        // `--last` reads backwards to find the newest records. A partition with none of them starts at its end.
+
+        // `--last` reads backwards to find the newest records. A partition with none of them starts
+        // at its end.
         if let Some(count) = self.last {
             let tails = read_tails(settings.clone(), &firsts, &ends, count).await?;
             starts = ends;
@@ -191,14 +190,28 @@ impl Range {
     }
 }
 
+/// Reduces `partitions`, which are all those of one topic, to the one that Java's producers choose
+/// for `key`, and tells the user.
+fn keep_partition_of_key(partitions: &mut Vec<TopicPartition>, key: &str) {
+    // With fewer than two partitions there is nothing to choose.
+    let Ok(count @ 2..) = u32::try_from(partitions.len()) else { return };
+
+    let partition = vltava_client::partitioner::partition_of(key.as_bytes(), count);
+    partitions.retain(|place| u32::try_from(place.partition) == Ok(partition));
+    vltava_tools::complain(&format!(
+        "Searching partition {partition}, where Java's producers put this key, and the others only if it has none. \
+         --all-partitions searches all.\n"
+    ));
+}
+
 /// Lists the partitions to read. Unlike a plain consumer, it neither waits for a missing topic nor
 /// creates one.
 async fn partitions(
     cluster: &mut Cluster,
     settings: &Settings,
 ) -> Result<Vec<TopicPartition>, Exception> {
-    // `topic` is a name, or the pattern of `--include`, which `list` then matches.
-    let (topic, partition, list) = match &settings.subject {
+    // With `--include`, `topic` is the text of the pattern, and serves only for the error.
+    let (topic, partition, pattern) = match &settings.subject {
         Subject::Include(text) => (text, None, Some(IncludeList::new(text)?)),
         Subject::Partition(topic, partition, _) => (topic, Some(*partition), None),
         Subject::Topic(topic) => (topic, None, None),
@@ -206,13 +219,13 @@ async fn partitions(
     };
 
     // A pattern needs the metadata of all topics.
-    let named = if list.is_none() { Some(std::slice::from_ref(topic)) } else { None };
+    let named = if pattern.is_none() { Some(std::slice::from_ref(topic)) } else { None };
     let mut places = Vec::new();
     for metadata in cluster.metadata(named, false).await?.topics {
         let name = metadata.name.unwrap_or_default();
-        if let Some(list) = &list
-            && (!list.includes(&name)?
-                || (metadata.is_internal && settings.exclude_internal_topics))
+        let is_excluded = metadata.is_internal && settings.exclude_internal_topics;
+        if let Some(pattern) = &pattern
+            && (!pattern.includes(&name)? || is_excluded)
         {
             continue;
         }
@@ -238,11 +251,11 @@ async fn partitions(
         }
         None => {
             let topics = cluster.metadata(None, false).await?.topics;
-            let meant = vltava_protocol::text::did_you_mean(
+            let suggestion = vltava_protocol::text::did_you_mean(
                 topic,
                 topics.iter().filter_map(|topic| topic.name.as_deref()),
             );
-            Err(Exception::plain(format!("There is no topic {topic}.{meant}")))
+            Err(Exception::plain(format!("There is no topic {topic}.{suggestion}")))
         }
     }
 }
@@ -292,13 +305,13 @@ async fn read_tails(
     settings.max_wait_ms = STEP_WAIT_MS;
     let mut consumer = Consumer::new(settings);
     let mut tails: BTreeMap<TopicPartition, Tail> = BTreeMap::new();
-    let first = |place: &TopicPartition| firsts.get(place).copied().unwrap_or_default();
+    let first_offset_of = |place: &TopicPartition| firsts.get(place).copied().unwrap_or_default();
     // For each partition that needs more records, the offset from which it has been read.
     let mut read_from = ends.clone();
     let mut step = i64::try_from(count).unwrap_or(i64::MAX);
     loop {
-        read_from.retain(|place, end| {
-            *end > first(place) && tails.get(place).map_or(0, Tail::len) < count
+        read_from.retain(|place, unread_end| {
+            *unread_end > first_offset_of(place) && tails.get(place).map_or(0, Tail::len) < count
         });
         if read_from.is_empty() {
             return Ok(tails);
@@ -307,8 +320,9 @@ async fn read_tails(
         // Read the next stretch before what has been read, and put its records in front of the
         // others.
         let mut starts = Offsets::new();
-        for (place, end) in &read_from {
-            starts.insert(place.clone(), end.saturating_sub(step).max(first(place)));
+        for (place, unread_end) in &read_from {
+            starts
+                .insert(place.clone(), unread_end.saturating_sub(step).max(first_offset_of(place)));
         }
         seek(&mut consumer, &starts).await?;
         let window = Window { ends: Some(Ends::new(read_from)), ..Window::default() };

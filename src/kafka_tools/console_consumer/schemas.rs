@@ -32,7 +32,10 @@ pub(super) fn is_deserializer(class: &str) -> bool {
 
 /// Returns the value of the header with the schema id, if any, and the bytes of the record's key
 /// or value. Returns `None` if that key or value is null.
-fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a [u8]>, &'a [u8])> {
+fn schema_header_and_bytes<'a>(
+    record: &Record<'a>,
+    part: Part,
+) -> Option<(Option<&'a [u8]>, &'a [u8])> {
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
     Some((header.and_then(|header| header.value), data))
@@ -85,8 +88,7 @@ impl Decoding {
     /// them need not wait.
     ///
     /// A missing or invalid schema is no error here: printing reports it at its record. Printing
-    /// will end there, so the fetching stops too, unless `skips` says that such records are
-    /// skipped.
+    /// will end there, so the fetching stops too, unless `skips_errors` is set.
     ///
     /// A registry that fails or refuses the user is an error: the records are valid, and must not
     /// be skipped. `is_guess` means that the records need not have a schema, so that their bytes
@@ -95,7 +97,7 @@ impl Decoding {
         &self,
         records: &impl Source,
         mut max: u64,
-        skips: bool,
+        skips_errors: bool,
         is_guess: bool,
     ) -> Result<(), Exception> {
         // Collect the distinct schema ids first, because the callback cannot `await`. An id is in a
@@ -104,11 +106,14 @@ impl Decoding {
         let mut seen = HashSet::new();
         // A damaged chunk is reported later, when it is printed.
         let _ = records.for_each_record(|_, record, _| {
-            let named = self.parts.iter().filter_map(|part| {
-                let (header, data) = framed(record, *part)?;
-                Some((*part, Frame::read(header, data).ok()?.id))
-            });
-            ids.extend(named.filter(|named| seen.insert(*named)));
+            for &part in &self.parts {
+                if let Some((header, data)) = schema_header_and_bytes(record, part)
+                    && let Ok(frame) = Frame::read(header, data)
+                    && seen.insert((part, frame.id))
+                {
+                    ids.push((part, frame.id));
+                }
+            }
             max = max.saturating_sub(1);
             if max == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -119,10 +124,10 @@ impl Decoding {
         readers.forget_failures();
         for (part, id) in ids {
             match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
-                // 403: no permission. 404: no such schema. 422: the schema is invalid.
                 Ok(()) => {}
+                // 403: no permission. 404: no such schema. 422: the schema is invalid.
                 Err(Refusal { status: 403 | 404 | 422, .. }) if is_guess => {}
-                Err(Refusal { status: 404 | 422, .. }) if skips => {}
+                Err(Refusal { status: 404 | 422, .. }) if skips_errors => {}
                 Err(Refusal { status: 404 | 422, .. }) => break,
                 Err(refusal) => return Err(serialization(format!("Error retrieving {refusal}"))),
             }
@@ -137,7 +142,7 @@ impl Decoding {
         if !self.decodes(part) {
             return None;
         }
-        let (header, data) = framed(&message.record, part)?;
+        let (header, data) = schema_header_and_bytes(&message.record, part)?;
         let decoded =
             self.readers.borrow().decode((message.topic, part), header, data, Style::Exact).ok()?;
         let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
@@ -157,14 +162,17 @@ impl Decoding {
         let decode = |(header, data)| {
             self.readers.borrow().decode((message.topic, part), header, data, Style::Exact)
         };
-        let decoded = framed(&message.record, part).map(decode).transpose().map_err(|why| {
-            let Message { topic, partition, record, .. } = message;
-            let part = part.name();
-            let offset = record.offset;
-            serialization(format!(
-                "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
-            ))
-        })?;
+        let decoded = schema_header_and_bytes(&message.record, part)
+            .map(decode)
+            .transpose()
+            .map_err(|why| {
+                let Message { topic, partition, record, .. } = message;
+                let part = part.name();
+                let offset = record.offset;
+                serialization(format!(
+                    "The {part} at offset {offset} of {topic}-{partition} cannot be read: {why}"
+                ))
+            })?;
 
         let mut print =
             |text: Option<String>| out.extend(text.as_ref().map_or(null, String::as_bytes));

@@ -13,12 +13,16 @@ fn ends_line(byte: &u8) -> bool {
     matches!(byte, b'\n' | b'\r')
 }
 
-/// Reads `input` and passes it to `take` in blocks of whole lines, until the input ends or `take`
-/// returns false. With `prompt`, a `>` is printed before each read.
-pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnMut(Bytes) -> bool) {
+/// Reads `input` and passes it to `on_block` in blocks of whole lines, until the input ends or
+/// `on_block` returns false. With `prompt`, a `>` is printed before each read.
+pub(super) fn read_blocks(
+    mut input: impl Read,
+    prompt: bool,
+    mut on_block: impl FnMut(Bytes) -> bool,
+) {
     let mut buffer = BytesMut::new();
     // A line that ends with CR is passed on without waiting for the LF that may follow.
-    let mut is_behind_cr = false;
+    let mut last_read_ended_with_cr = false;
     loop {
         if prompt {
             say(">");
@@ -36,14 +40,14 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
         }
 
         // Drop the LF of a CR LF whose CR ended the previous block.
-        if is_behind_cr && buffer.starts_with(b"\n") {
+        if last_read_ended_with_cr && buffer.starts_with(b"\n") {
             buffer.advance(1);
         }
-        is_behind_cr = buffer.ends_with(b"\r");
+        last_read_ended_with_cr = buffer.ends_with(b"\r");
 
         // Pass on all complete lines. The start of an incomplete one stays in the buffer.
         if let Some(end) = buffer[start..].iter().rposition(ends_line)
-            && !take(buffer.split_to(start + end + 1).freeze())
+            && !on_block(buffer.split_to(start + end + 1).freeze())
         {
             return;
         }
@@ -51,7 +55,7 @@ pub(super) fn read_blocks(mut input: impl Read, prompt: bool, mut take: impl FnM
 
     // The last line may lack a line end.
     if !buffer.is_empty() {
-        take(buffer.freeze());
+        on_block(buffer.freeze());
     }
 }
 

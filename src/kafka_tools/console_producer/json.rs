@@ -22,7 +22,7 @@ use vltava_tools::options::Exception;
 use vltava_tools::tool::{Properties, property};
 
 /// A key or a value; `None` is null.
-type Bytes = Option<Vec<u8>>;
+type NullableBytes = Option<Vec<u8>>;
 
 /// The fields of a line. The topic, the partition and the offset are accepted, but not used.
 #[derive(Deserialize)]
@@ -80,9 +80,9 @@ struct Content<'a> {
 pub(super) struct Read {
     /// `None` if the time of sending is to be used.
     pub(super) timestamp: Option<Millis>,
-    pub(super) key: Bytes,
-    pub(super) value: Bytes,
-    pub(super) headers: Vec<(Vec<u8>, Bytes)>,
+    pub(super) key: NullableBytes,
+    pub(super) value: NullableBytes,
+    pub(super) headers: Vec<(Vec<u8>, NullableBytes)>,
 }
 
 /// Reads lines of JSON, and caches the schemas that they name.
@@ -124,8 +124,8 @@ impl JsonReader {
         let fields = parse(line)?;
         let mut headers = Vec::new();
         for header in fields.headers.unwrap_or_default() {
-            let key = plain("key", header.key, header.key_base64)?;
-            let value = plain("value", header.value, header.value_base64)?;
+            let key = bytes_without_schema("key", header.key, header.key_base64)?;
+            let value = bytes_without_schema("value", header.value, header.value_base64)?;
             headers.push((key.ok_or("a header needs a key")?, value));
         }
         // If a reader lacks the right to some fields, the broker removes them and marks the record
@@ -142,7 +142,7 @@ impl JsonReader {
             Some(time @ 1_000_000_000..10_000_000_000) => {
                 return Err(format!("the timestamp {time} is in seconds: multiply it by 1000"));
             }
-            // -1 means that the record has no timestamp.
+            // Any other time from 0 on is valid, and so is -1, which means "no timestamp".
             Some(time @ -1..) => Some(time),
             _ => {
                 return Err("--keep-timestamps needs a timestamp in milliseconds since 1970".into());
@@ -177,8 +177,8 @@ impl JsonReader {
         &mut self,
         part: Part,
         content: Content<'_>,
-        headers: &mut Vec<(Vec<u8>, Bytes)>,
-    ) -> Result<Bytes, String> {
+        headers: &mut Vec<(Vec<u8>, NullableBytes)>,
+    ) -> Result<NullableBytes, String> {
         let Content { json, base64, schema_id, is_other_message } = content;
         let name = part.name();
         let has_schema = schema_id.is_some() || (part == Part::Value && self.format.is_some());
@@ -221,10 +221,10 @@ impl JsonReader {
                             format!("the {name} does not fit {}: {why}", writer.subject)
                         })
                     }
-                    None => plain(name, Some(json), None),
+                    None => bytes_without_schema(name, Some(json), None),
                 }
             }
-            (json, base64) => plain(name, json, base64),
+            (json, base64) => bytes_without_schema(name, json, base64),
         }
     }
 
@@ -347,7 +347,11 @@ fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
 }
 
 /// Returns the bytes of a field without a schema: the text of a string, or other JSON as written.
-fn plain(name: &str, json: Option<&RawValue>, base64: Option<String>) -> Result<Bytes, String> {
+fn bytes_without_schema(
+    name: &str,
+    json: Option<&RawValue>,
+    base64: Option<String>,
+) -> Result<NullableBytes, String> {
     match (json.map(RawValue::get), base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 exclude each other")),
         (None, Some(base64)) => from_base64(name, &base64).map(Some),

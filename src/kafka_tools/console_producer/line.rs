@@ -49,17 +49,17 @@ impl LineReader {
         };
 
         if reader.parse_headers {
-            let same = |first: &str, second: &str| {
+            let refuse_equal = |first: &str, second: &str| {
                 Err(Exception::plain(format!("{first} and {second} may not be equal")))
             };
             if reader.headers_delimiter == headers_separator.as_bytes() {
-                return same("headers.delimiter", "headers.separator");
+                return refuse_equal("headers.delimiter", "headers.separator");
             }
             if reader.headers_delimiter == reader.headers_key_separator {
-                return same("headers.delimiter", "headers.key.separator");
+                return refuse_equal("headers.delimiter", "headers.key.separator");
             }
             if reader.headers_key_separator == headers_separator.as_bytes() {
-                return same("headers.separator", "headers.key.separator");
+                return refuse_equal("headers.separator", "headers.key.separator");
             }
         }
         Ok(reader)
@@ -129,9 +129,12 @@ impl LineReader {
         text: &'a [u8],
         number: usize,
     ) -> Result<Vec<Header<'a>>, Exception> {
-        // As in Java, empty pairs at the end do not count.
+        // As in Java's `split`, empty pairs at the end do not count, unless the whole text is
+        // empty.
         let mut pairs = self.headers_separator.split(text)?;
-        while !text.is_empty() && pairs.pop_if(|last| last.is_empty()).is_some() {}
+        while !text.is_empty() && pairs.last().is_some_and(|last| last.is_empty()) {
+            pairs.pop();
+        }
 
         let mut headers = Vec::new();
         for pair in pairs {

@@ -74,8 +74,8 @@ fn read_options(given: &Given, format: Option<Format>) -> Result<Options, Except
         tool::properties_given(given, &["reader-config"], &["reader-property", "property"])?;
 
     // Later properties override earlier ones. The tool's defaults fill the gaps in the user's
-    // properties, and its options win over both. `OPTIONS` has the numeric ones, each with its
-    // setting.
+    // properties, and its options win over both. `OPTIONS` pairs each numeric option with the
+    // property that it sets.
     let defaults: Vec<_> =
         DEFAULTS.into_iter().filter(|(name, _)| property(&producer, name).is_none()).collect();
     let mut set = |name: &str, value: &str| producer.push((name.to_owned(), value.to_owned()));

@@ -34,11 +34,11 @@ impl Encoding {
         properties: &Properties,
     ) -> Result<Self, Exception> {
         let catalog = registry::catalog(properties)?;
-        let wanted = |part| SchemaProperties { format, topic, part, properties };
+        let properties_for = |part| SchemaProperties { format, topic, part, properties };
 
         // `key.serializer` can make the keys plain texts, or numbers of 2, 4 or 8 bytes.
-        // Confluent's serializers for schemas have names that begin with `Kafka`. With one of those
-        // or with none, keys have a schema if the lines have keys at all.
+        // Confluent's serializers for schemas have names that begin with `Kafka`. With such a
+        // serializer, or without any, keys have a schema if the lines have keys (`parse.key`).
         let serializer = property(properties, "key.serializer");
         let keys = match serializer.and_then(|class| class.trim().rsplit('.').next()) {
             Some("StringSerializer") => Keys::Text,
@@ -52,11 +52,11 @@ impl Encoding {
                 )));
             }
             _ if is_true(properties, "parse.key") => {
-                Keys::Schema(wanted(Part::Key).writer(&catalog).await?)
+                Keys::Schema(properties_for(Part::Key).writer(&catalog).await?)
             }
             _ => Keys::Text,
         };
-        Ok(Self { keys, values: wanted(Part::Value).writer(&catalog).await? })
+        Ok(Self { keys, values: properties_for(Part::Value).writer(&catalog).await? })
     }
 
     /// Encodes the key and the value of an input line by their schemas.
@@ -169,8 +169,8 @@ impl SchemaProperties<'_> {
     ///
     /// The schema is named by `schema.id`, or is given as text, or else is the subject's latest
     /// version. As with Confluent's serializers, a named or given schema is registered under the
-    /// subject unless `auto.register.schemas=false`. Only then does `use.latest.version=true` take
-    /// precedence.
+    /// subject unless `auto.register.schemas=false`. If nothing is registered,
+    /// `use.latest.version=true` overrides a named or given schema.
     pub(super) async fn writer(&self, catalog: &Catalog<Registry>) -> Result<Writer, Exception> {
         if self
             .get("schema.id.serializer")
@@ -198,12 +198,11 @@ impl SchemaProperties<'_> {
             .transpose()
             .map_err(|_| self.wrong("schema.id", "must be a number"))?;
 
-        // `described` is the schema that the properties give as text, in the JSON of the registry's
-        // API. The version -1 is the latest.
-        let choice = match (id, self.described()?) {
-            _ if !registers && is_true(self.properties, "use.latest.version") => {
-                Choice::Version(-1)
-            }
+        // The schema that the properties give as text, in the JSON of the registry's API.
+        let given_schema = self.described()?;
+        let latest_version = Choice::Version(-1);
+        let choice = match (id, given_schema) {
+            _ if !registers && is_true(self.properties, "use.latest.version") => latest_version,
             (Some(id), _) if !registers => Choice::Id(id),
             (Some(id), _) => {
                 // Fetch the schema with this id, to register it under the topic's subject.
@@ -217,7 +216,7 @@ impl SchemaProperties<'_> {
                 Choice::Given { described, registers, normalizes }
             }
             (None, Some(described)) => Choice::Given { described, registers, normalizes },
-            (None, None) => Choice::Version(-1),
+            (None, None) => latest_version,
         };
 
         // `naming` says how the subject is named. `message` selects one message of a Protobuf

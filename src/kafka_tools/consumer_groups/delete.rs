@@ -69,22 +69,22 @@ pub(crate) async fn delete_group_offsets(
     }
 
     let request = OffsetDeleteRequest { group_id: group.clone(), topics, ..Default::default() };
-    // `ask_coordinator` retries by the error code that this closure returns, where 0 means no
-    // error. So only retriable errors of the whole request count. Others are printed with their
-    // partitions.
-    let retriable = |answer: &OffsetDeleteResponse| {
+    // `ask_coordinator` takes the request for failed if this closure returns a code other than 0.
+    // Return only retriable errors, because all others are printed in the rows of the partitions.
+    let retriable_error_code = |answer: &OffsetDeleteResponse| {
         let code = ErrorCode::from_code(answer.error_code).filter(|code| code.is_retriable());
         code.map_or(0, ErrorCode::code)
     };
-    let answer =
-        cluster.ask_coordinator(CoordinatorKind::Group, &group, &request, retriable).await?;
+    let answer = cluster
+        .ask_coordinator(CoordinatorKind::Group, &group, &request, retriable_error_code)
+        .await?;
 
     // Add a row for each partition of the request.
-    let mut failed = false;
+    let mut has_failed_partition = false;
     if answer.error_code == 0 {
         for topic in answer.topics {
             for partition in topic.partitions {
-                failed |= partition.error_code != 0;
+                has_failed_partition |= partition.error_code != 0;
                 rows.push((
                     topic.name.clone(),
                     partition.partition_index.to_string(),
@@ -103,7 +103,7 @@ pub(crate) async fn delete_group_offsets(
     }
 
     match ErrorCode::from_code(answer.error_code) {
-        Some(ErrorCode::None) if failed => {
+        Some(ErrorCode::None) if has_failed_partition => {
             print_error("Some partitions have failed: see their rows.");
         }
         Some(ErrorCode::None) => {
@@ -123,10 +123,11 @@ pub(crate) async fn delete_group_offsets(
     say(&format!("\n{}", table.tight().text()));
 
     // After a failed partition, Kafka's tool still exits with 0. Under Vltava's own conventions the
-    // tool fails. If anything was deleted, say so on standard error, with the cluster's name.
+    // tool fails.
     if rows.iter().any(|(.., code)| *code != 0) {
         vltava_tools::output::note_soft_failure();
     }
+    // If anything was deleted, say so on standard error, with the cluster's name.
     if rows.iter().any(|(.., code)| *code == 0) {
         crate::destroyed::tell(cluster, "Deleted offsets of", &[group]).await;
     }

@@ -40,9 +40,8 @@ pub(crate) fn run(args: &[String]) -> i32 {
     });
     match done {
         Ok(()) => 0,
-        // Kafka's tool reports errors in a way of its own, and exits with 0 after some (`Thrown`).
-        // They must not be mixed into JSON, so with `--json` they are reported as in any other
-        // tool.
+        // `Failure::report` imitates Kafka's tool, whose errors would be mixed into the JSON. So
+        // with `--json`, an exception is reported as in any other tool.
         Err(Failure::Thrown(thrown) | Failure::Fatal(thrown)) if given.has("json") => {
             thrown.report()
         }

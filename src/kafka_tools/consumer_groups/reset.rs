@@ -27,14 +27,14 @@ pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 /// A group that has members gets an error message and an empty plan.
 pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
     let groups = selected_groups(cluster, given).await?;
-    let file = match given.value("from-file")? {
+    let file_plans = match given.value("from-file")? {
         Some(path) => Some(plan_file::read(path, &groups)?),
         None => None,
     };
 
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
-        // Only a group without members can be reset. A group that does not exist yet can be too.
+        // A group can be reset only if it has no members, or does not exist yet.
         match describe_group(cluster, group).await {
             Ok(described) if !matches!(&*described.state, "Empty" | "Dead") => {
                 print_error(&format!(
@@ -53,8 +53,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
 
         // The new offsets come from the file, clamped to each partition's range, or else from the
         // options.
-        let offsets = match &file {
-            Some(file) => match file.get(group) {
+        let offsets = match &file_plans {
+            Some(file_plans) => match file_plans.get(group) {
                 Some(wanted) => within_range(cluster, wanted.clone()).await?,
                 None => {
                     print_error(&format!("No reset plan for group {group} found"));
@@ -94,9 +94,11 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     say(&text);
 
     // Tell the user which groups were really changed.
-    planned.retain(|_, offsets| given.has("execute") && !offsets.is_empty());
-    crate::destroyed::tell(cluster, "Reset the offsets of", &Vec::from_iter(planned.into_keys()))
-        .await;
+    if given.has("execute") {
+        planned.retain(|_, offsets| !offsets.is_empty());
+        let changed_groups = Vec::from_iter(planned.into_keys());
+        crate::destroyed::tell(cluster, "Reset the offsets of", &changed_groups).await;
+    }
     Ok(())
 }
 

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::options::number;
 use super::{
-    Dump, Failure, absolute, base_offset, complain, decoders, exception, file_name, number_in_name,
-    refused,
+    Dump, Failure, absolute, base_offset, decoders, exception, file_name, note_mismatch,
+    number_in_name, refused,
 };
 use vltava_log::data_keys::KeyReader;
 use vltava_log::encryption::{MasterKeys, is_encrypted};
@@ -144,8 +144,9 @@ impl Dump<'_> {
         }
         progress.end();
 
-        // With `--max-bytes`, the bytes that were not read are not invalid.
-        if max_bytes == i32::MAX && log.size > position {
+        // Bytes after the last batch are invalid, unless `--max-bytes` has ended the reading early.
+        let is_unlimited = max_bytes == i32::MAX;
+        if is_unlimited && log.size > position {
             let trailing = log.size - position;
             writeln!(self.out, "Found {trailing} invalid bytes at the end of {}", file_name(file))?;
         }
@@ -205,7 +206,7 @@ impl Dump<'_> {
             let record = record.map_err(failure)?;
             if record.offset != last_offset.wrapping_add(1) {
                 // Only note the gap. All are reported together at the end.
-                complain(&mut self.complaints.gaps, file, (*last_offset, record.offset));
+                note_mismatch(&mut self.complaints.gaps, file, (*last_offset, record.offset));
             }
             *last_offset = record.offset;
 
@@ -214,7 +215,7 @@ impl Dump<'_> {
                 line = describe_record(batch.header(), &record)?;
             }
             if self.options.print_data_log && !batch.header().is_control() {
-                let mut prefix = if self.options.skip_record_metadata { "| " } else { " " };
+                let mut separator = if self.options.skip_record_metadata { "| " } else { " " };
                 let printed = decoders::print(self.options.decoder, &record);
                 // As in Kafka, the record's metadata is printed even if its content cannot be
                 // decoded.
@@ -222,11 +223,11 @@ impl Dump<'_> {
                     let _ = write!(self.out, "{line}");
                 })?;
                 if let Some(key) = key {
-                    line = line + prefix + "key: " + &key;
-                    prefix = " ";
+                    line = line + separator + "key: " + &key;
+                    separator = " ";
                 }
                 if let Some(value) = value {
-                    line = line + prefix + "payload: " + &value;
+                    line = line + separator + "payload: " + &value;
                 }
             }
             writeln!(self.out, "{line}")?;

@@ -98,8 +98,8 @@ fn metadata(value: Option<&[u8]>) -> Result<String, String> {
 /// Orders the fields of `json`, a record of the type `message`, as Kafka's tool prints them. Tagged
 /// fields are decoded last, but Kafka prints them where its schema declares them.
 fn reorder_tagged_fields(message: &str, json: Value) -> Value {
-    // Each field to move, with the field that it must follow. If several are listed, the first that
-    // is present counts. If none is, the field goes to the end.
+    // Each field to move, with its possible predecessors. The field goes after the first of them
+    // that is present, or else to the end.
     let moved: &[(&str, &[&str])] = match message {
         "PartitionRecord" => &[("leaderRecoveryState", &["leader"])],
         "PartitionChangeRecord" => {
@@ -115,14 +115,13 @@ fn reorder_tagged_fields(message: &str, json: Value) -> Value {
     };
 
     let Value::Object(mut fields) = json else { return json };
-    for (name, after) in moved {
+    for (name, predecessors) in moved {
         let Some(value) = fields.shift_remove(*name) else { continue };
-        let index = after.iter().find_map(|after| fields.keys().position(|field| field == after));
-        fields.shift_insert(
-            index.map_or(fields.len(), |index| index + 1),
-            (*name).to_owned(),
-            value,
-        );
+        let new_index = predecessors
+            .iter()
+            .find_map(|predecessor| fields.keys().position(|field| field == predecessor))
+            .map_or(fields.len(), |index| index + 1);
+        fields.shift_insert(new_index, (*name).to_owned(), value);
     }
     Value::Object(fields)
 }

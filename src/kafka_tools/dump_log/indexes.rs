@@ -8,7 +8,9 @@ use bytes::Buf;
 
 use super::batches::{LogFile, UNPACKED_MAX, batch, failure};
 use super::options::number;
-use super::{Dump, Failure, absolute, base_offset, complain, exception, read, refused, sibling};
+use super::{
+    Dump, Failure, absolute, base_offset, exception, note_mismatch, read, refused, sibling,
+};
 use vltava_log::encryption::is_encrypted;
 use vltava_log::reference::is_reference;
 
@@ -52,9 +54,8 @@ impl OffsetIndex {
 }
 
 impl Dump<'_> {
-    /// Prints an offset index, and compares it with its segment. Mismatches are only noted
-    /// (`complain`), and are printed when all files are done. With `--index-sanity-check`, only
-    /// that check is made.
+    /// Prints an offset index, and compares it with its segment. Mismatches are only noted, and are
+    /// printed when all files are done. With `--index-sanity-check`, only that check is made.
     pub(super) fn offset_index(&mut self, file: &Path) -> Result<(), Failure> {
         let limit = number("max-message-size", self.options.max_message_size.as_deref(), 5 << 20)?;
         let base = base_offset(file)?;
@@ -68,7 +69,8 @@ impl Dump<'_> {
         };
 
         if self.options.index_sanity_check {
-            check_offset_index(file, &index, index.entry(last).0)?;
+            let (last_indexed_offset, _) = index.entry(last);
+            check_offset_index(file, &index, last_indexed_offset)?;
             writeln!(self.out, "{} passed sanity check.", file.display())?;
             return Ok(());
         }
@@ -88,7 +90,7 @@ impl Dump<'_> {
             })?;
             let last_offset = batch(&bytes)?.header().last_offset();
             if last_offset != offset {
-                complain(&mut self.complaints.index, file, (offset, last_offset));
+                note_mismatch(&mut self.complaints.index, file, (offset, last_offset));
             }
             if !self.options.verify_index_only {
                 writeln!(self.out, "offset: {offset} position: {position}")?;
@@ -159,7 +161,7 @@ impl Dump<'_> {
                 continue;
             }
             if last_offset > offset {
-                complain(&mut self.complaints.missing, file, (offset, last_offset));
+                note_mismatch(&mut self.complaints.missing, file, (offset, last_offset));
                 return Ok(());
             }
 
@@ -174,16 +176,16 @@ impl Dump<'_> {
                 }
             }
             if max_timestamp != timestamp {
-                complain(&mut self.complaints.timestamp, file, (timestamp, max_timestamp));
+                note_mismatch(&mut self.complaints.timestamp, file, (timestamp, max_timestamp));
             }
             if previous_timestamp >= timestamp {
-                complain(&mut self.complaints.order, file, (timestamp, previous_timestamp));
+                note_mismatch(&mut self.complaints.order, file, (timestamp, previous_timestamp));
             }
             return Ok(());
         }
 
         // The log ends before the offset.
-        complain(&mut self.complaints.missing, file, (offset, -1));
+        note_mismatch(&mut self.complaints.missing, file, (offset, -1));
         Ok(())
     }
 

@@ -110,7 +110,7 @@ struct Complaints {
 }
 
 /// Adds a mismatch in `file` to the list `about`.
-fn complain(about: &mut Pairs, file: &Path, pair: (i64, i64)) {
+fn note_mismatch(about: &mut Pairs, file: &Path, pair: (i64, i64)) {
     let name = absolute(file);
     match about.iter_mut().find(|(file, _)| *file == name) {
         Some((_, pairs)) => pairs.push(pair),

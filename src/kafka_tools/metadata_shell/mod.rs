@@ -170,20 +170,18 @@ impl Shell {
         for (depth, part) in path.split('/').enumerate() {
             let slash = if depth == 0 { "" } else { "/" };
             let pattern = glob(part);
-            matches = matches
-                .iter()
-                .flat_map(|parent| {
-                    let parent = format!("{parent}{slash}");
-                    match (&pattern, find(&self.root, &self.absolute(&parent))) {
-                        (Some(pattern), Some((Node::Directory(children), _))) => children
-                            .keys()
-                            .filter(|name| pattern.matches(name) == Some(true))
-                            .map(|name| format!("{parent}{name}"))
-                            .collect(),
-                        _ => vec![parent + part],
-                    }
-                })
-                .collect();
+            for parent in std::mem::take(&mut matches) {
+                let parent = format!("{parent}{slash}");
+                if let Some(pattern) = &pattern
+                    && let Some((Node::Directory(children), _)) =
+                        find(&self.root, &self.absolute(&parent))
+                {
+                    let names = children.keys().filter(|name| pattern.matches(name) == Some(true));
+                    matches.extend(names.map(|name| format!("{parent}{name}")));
+                } else {
+                    matches.push(parent + part);
+                }
+            }
         }
 
         matches.retain(|path| find(&self.root, &self.absolute(path)).is_some());

@@ -15,7 +15,7 @@ pub(super) struct Keys {
 
 impl Keys {
     /// Creates the key generator that `--key-distribution` asks for: no keys, the numbers below
-    /// `--record-key-range` in turn, or random ones of them. Only the last has a `random_state`.
+    /// `--record-key-range` in turn, or random numbers below it, which are drawn from `seed`.
     pub(super) fn new(parsed: &Parsed, seed: u64) -> Result<Self, Stop> {
         let range = TOOL.number::<i32>(parsed, "record-key-range")?;
         let distribution = parsed.value("key-distribution").unwrap_or("none");

@@ -79,8 +79,8 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     if size.is_some_and(|size| size <= 0) {
         return Err(TOOL.wrong("--record-size should be greater than zero."));
     }
-    let duration = long("transaction-duration-ms")?;
-    if duration.is_some_and(|duration| duration <= 0) {
+    let transaction_duration = long("transaction-duration-ms")?;
+    if transaction_duration.is_some_and(|transaction_duration| transaction_duration <= 0) {
         return Err(TOOL.wrong("--transaction-duration-ms must be at least 1."));
     }
     if interval <= 0 {
@@ -108,9 +108,10 @@ fn options(parsed: &Parsed) -> Result<Result<Options, Exception>, Stop> {
     Ok(properties(parsed).and_then(|properties| {
         let producer = Settings::new(&properties)?;
         let is_transactional = producer.writing.transactional_id.is_some();
-        let duration = Duration::from_millis(unsigned(duration.unwrap_or(TRANSACTION_MS)));
+        let transaction_duration =
+            Duration::from_millis(unsigned(transaction_duration.unwrap_or(TRANSACTION_MS)));
         Ok(Options {
-            transaction: is_transactional.then_some(duration),
+            transaction: is_transactional.then_some(transaction_duration),
             topic: parsed.value("topic").unwrap_or_default().to_owned(),
             records: unsigned(records),
             warmup: unsigned(warmup),
@@ -144,16 +145,12 @@ fn properties(parsed: &Parsed) -> Result<Properties, Exception> {
         properties.push(("bootstrap.servers".to_owned(), servers.to_owned()));
     }
 
-    // A duration for transactions needs a transactional id, which is generated if none is given.
-    let id = match parsed.value("transactional-id") {
-        Some(id) => Some(id.to_owned()),
-        None if property(&properties, "transactional.id").is_some() => None,
-        None if parsed.has("transaction-duration-ms") => {
-            Some(format!("performance-producer-{}", Uuid::random()))
-        }
-        None => None,
-    };
-    if let Some(id) = id {
+    let has_id_property = property(&properties, "transactional.id").is_some();
+    if let Some(id) = parsed.value("transactional-id") {
+        properties.push(("transactional.id".to_owned(), id.to_owned()));
+    } else if parsed.has("transaction-duration-ms") && !has_id_property {
+        // A duration asks for transactions, and they need an id.
+        let id = format!("performance-producer-{}", Uuid::random());
         properties.push(("transactional.id".to_owned(), id));
     }
     Ok(properties)
@@ -202,8 +199,8 @@ async fn produce(options: Options) -> Result<(), Exception> {
         }
 
         if warmup > 0 && sent == warmup {
-            // The `true` marks these as the statistics of the steady state.
-            steady = Some(Stats::new(records - warmup, interval, true));
+            let is_steady_state = true;
+            steady = Some(Stats::new(records - warmup, interval, is_steady_state));
         }
         let value = payload.next(sent);
         let length = u32::try_from(value.len()).unwrap_or(u32::MAX);

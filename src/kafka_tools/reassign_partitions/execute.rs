@@ -30,7 +30,7 @@ pub(super) async fn execute(cluster: &mut Cluster, given: &Given) -> Result<(), 
     // file asks for.
     let (proposed, dirs) = files::parse(&text)?;
     let ongoing = reassignments::ongoing(cluster).await?;
-    // Other reassignments must have finished, unless `--additional` allows to start beside them.
+    // Other reassignments must have finished, unless `--additional` is given.
     if !given.has("additional") && !ongoing.is_empty() {
         return Err(Exception::plain(EXISTING));
     }

@@ -61,16 +61,19 @@ pub(super) fn parse(text: &str) -> Result<(Assignment, LogDirs), Exception> {
         )));
     }
 
-    let mut doubled = Vec::new();
+    let mut repeated_brokers = Vec::new();
     for (partition, replicas) in &assignment {
         let repeated = duplicates(replicas);
         if !repeated.is_empty() {
-            doubled.push(format!("{partition} contains multiple entries for {}", joined(repeated)));
+            repeated_brokers
+                .push(format!("{partition} contains multiple entries for {}", joined(repeated)));
         }
     }
-    if !doubled.is_empty() {
-        let doubled = doubled.join("; ");
-        return Err(Exception::plain(format!("A partition has the same broker twice: {doubled}")));
+    if !repeated_brokers.is_empty() {
+        let repeated_brokers = repeated_brokers.join("; ");
+        return Err(Exception::plain(format!(
+            "A partition has the same broker twice: {repeated_brokers}"
+        )));
     }
     Ok((assignment, dirs))
 }

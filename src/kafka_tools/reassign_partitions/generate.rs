@@ -31,12 +31,15 @@ pub(super) async fn generate(cluster: &mut Cluster, given: &Given) -> Result<(),
 
     // If too few brokers are usable, the error also names those that are missing.
     let absent = joined(brokers.iter().filter(|id| !usable.iter().any(|broker| broker.id == **id)));
-    let proposed = spread(&current, &usable).map_err(|thrown| match absent.as_str() {
-        "" => thrown,
-        _ => Exception::plain(format!(
-            "{thrown}\nThese brokers of --broker-list are unknown or down: {absent}."
-        )),
-    })?;
+    let proposed = match spread(&current, &usable) {
+        Ok(proposed) => proposed,
+        Err(thrown) if absent.is_empty() => return Err(thrown),
+        Err(thrown) => {
+            return Err(Exception::plain(format!(
+                "{thrown}\nThese brokers of --broker-list are unknown or down: {absent}."
+            )));
+        }
+    };
 
     let dirs = state::log_dirs(cluster, &current).await?.current;
     say(&format!("Current partition replica assignment\n{}\n\n", files::write(&current, &dirs)));

@@ -20,8 +20,10 @@ pub(super) async fn verify(cluster: &mut Cluster, given: &Given) -> Result<(), E
     Ok(())
 }
 
-/// Prints the state of each partition. Returns whether no partition of the whole cluster moves any more: until then the
-/// brokers' throttles stay, because partitions that are not in the file may need them.
+/// Prints the state of each partition in `target`.
+///
+/// Returns whether all reassignments in the whole cluster have finished. Until then the brokers'
+/// throttles must stay, because partitions that are not in the file may need them.
 async fn verify_partitions(cluster: &mut Cluster, target: &Assignment) -> Result<bool, Exception> {
     let ongoing = reassignments::ongoing(cluster).await?;
     let not_moving: Assignment = target

@@ -74,7 +74,7 @@ pub(super) fn compare(
             }
 
             // The first replica's batch is what the others must match.
-            let Some((other, expected)) = first else {
+            let Some((first_id, expected)) = first else {
                 first = Some((*node, header));
                 continue;
             };
@@ -82,7 +82,8 @@ pub(super) fn compare(
             let offset = header.last_offset();
             if offset != expected_offset {
                 report(format!(
-                    "partition {topic_partition}: replica {other}'s offset {expected_offset} doesn't match replica {node}'s offset {offset}"
+                    "partition {topic_partition}: replica {first_id}'s offset {expected_offset} doesn't match \
+                     replica {node}'s offset {offset}"
                 ));
                 return Err(CompareError::Reported);
             }
@@ -93,8 +94,8 @@ pub(super) fn compare(
             let crc = header.crc;
             if crc != expected_crc {
                 report(format!(
-                    "partition {topic_partition} has unmatched checksum at offset {offset}; replica {other}'s checksum \
-                     {expected_crc}; replica {node}'s checksum {crc}"
+                    "partition {topic_partition} has unmatched checksum at offset {offset}; replica {first_id}'s \
+                     checksum {expected_crc}; replica {node}'s checksum {crc}"
                 ));
             }
         }

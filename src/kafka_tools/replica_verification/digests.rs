@@ -26,7 +26,7 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
     let mut equal = 0;
     let mut different = 0;
     let mut unknown = 0;
-    let mut alone = 0;
+    let mut single_replica = 0;
     for mut topic in described {
         let name = topic.name.take().unwrap_or_default();
         if !topics.includes(&name)? {
@@ -40,7 +40,7 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
         topic.partitions.sort_by_key(|partition| partition.partition_index);
         for partition in topic.partitions {
             if partition.replica_nodes.len() == 1 {
-                alone += 1;
+                single_replica += 1;
                 continue;
             }
 
@@ -82,12 +82,12 @@ pub(super) async fn compare(cluster: &mut Cluster, topics: &IncludeList) -> Resu
         }
     }
 
-    if equal + different + unknown + alone == 0 {
+    if equal + different + unknown + single_replica == 0 {
         say("No topic matches --topics-include, or this user may describe none.\n");
         return Ok(UNKNOWN);
     }
     say(&format!(
-        "Partitions: {equal} equal, {different} different, {unknown} unknown, {alone} with one replica.\n"
+        "Partitions: {equal} equal, {different} different, {unknown} unknown, {single_replica} with one replica.\n"
     ));
     if different > 0 {
         say("Nothing was changed. docs/recovery.md says what to do, under \"Replicas differ\".\n");

@@ -95,33 +95,38 @@ async fn verify(options: &Options) -> Result<i32, Exception> {
     }
 
     say(&format!("{}: verification process is started\n", now()));
-    let mut reported = Instant::now();
+    let mut last_report = Instant::now();
     loop {
         let mut copies = fetch(&mut cluster, &replicas, &positions, options).await;
         // The greatest lag behind a high watermark, with its partition and position.
-        let mut worst: (Offset, Option<TopicPartition>, Offset) = (-1, None, -1);
+        let mut max_lag = -1;
+        let mut max_lag_partition = None;
+        let mut max_lag_offset = -1;
         for (partition, position) in &mut positions {
             let copies = copies.remove(partition).unwrap_or_default();
             *position = compare(partition, *position, &copies, |line| {
                 say(&format!("{}: {line}\n", now()));
             })
             .map_err(to_exception)?;
-            let latest = copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
-            let (worst_lag, ..) = worst;
-            if latest - *position > worst_lag {
-                worst = (latest - *position, Some(partition.clone()), *position);
+            let high_watermark_max =
+                copies.values().map(|copy| copy.high_watermark).max().unwrap_or(-1);
+            let lag = high_watermark_max - *position;
+            if lag > max_lag {
+                max_lag = lag;
+                max_lag_partition = Some(partition.clone());
+                max_lag_offset = *position;
             }
         }
 
-        if reported.elapsed() > options.report_interval {
-            let (lag, partition, offset) = worst;
-            let partition = partition.map_or("null".to_owned(), |partition| partition.to_string());
+        if last_report.elapsed() > options.report_interval {
+            let partition =
+                max_lag_partition.map_or("null".to_owned(), |partition| partition.to_string());
             say(&format!(
-                "{}: max lag is {lag} for partition {partition} at offset {offset} among {} partitions\n",
+                "{}: max lag is {max_lag} for partition {partition} at offset {max_lag_offset} among {} partitions\n",
                 now(),
                 positions.len()
             ));
-            reported = Instant::now();
+            last_report = Instant::now();
         }
     }
 }

@@ -111,7 +111,7 @@ fn tasks(name: &str, tasks: &[TaskIds]) -> String {
     format!("{name}: {}", texts.collect::<String>())
 }
 
-fn assigned(prefix: &str, assignment: &Assignment) -> String {
+fn format_assignment(prefix: &str, assignment: &Assignment) -> String {
     let parts = [
         ("ACTIVE", &assignment.active_tasks),
         ("STANDBY", &assignment.standby_tasks),
@@ -146,9 +146,10 @@ fn members(group: &DescribedGroup, verbose: bool) -> String {
         .fit("CLIENT-ID", |member| &member.client_id)
         .last("ASSIGNMENTS", |member| {
             if verbose {
-                assigned("", &member.assignment) + &assigned("TARGET-", &member.target_assignment)
+                format_assignment("", &member.assignment)
+                    + &format_assignment("TARGET-", &member.target_assignment)
             } else {
-                assigned("", &member.assignment)
+                format_assignment("", &member.assignment)
             }
         })
 }

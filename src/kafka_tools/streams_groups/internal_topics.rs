@@ -24,10 +24,12 @@ pub(super) fn find_for_group(group: &DescribedGroup) -> Vec<String> {
 
     // A topic that the application reads as a source belongs to its user, even if it is a changelog
     // too.
-    let sources: Vec<_> = parts.iter().flat_map(|part| &part.source_topics).collect();
+    let sources: Vec<_> = parts.iter().flat_map(|subtopology| &subtopology.source_topics).collect();
     let mut topics: Vec<_> = parts
         .iter()
-        .flat_map(|part| part.repartition_source_topics.iter().chain(&part.state_changelog_topics))
+        .flat_map(|subtopology| {
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics)
+        })
         .map(|topic| topic.name.clone())
         .filter(|topic| !sources.contains(&topic))
         .collect();

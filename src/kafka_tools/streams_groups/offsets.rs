@@ -45,13 +45,14 @@ pub(super) async fn lags(
     let mut places = BTreeSet::new();
     for task in group.members.iter().flat_map(|member| &member.assignment.active_tasks) {
         let id = &task.subtopology_id;
-        let part = subtopologies(group).iter().find(|part| part.subtopology_id == *id);
-        let Some(part) = part else {
+        let subtopology =
+            subtopologies(group).iter().find(|subtopology| subtopology.subtopology_id == *id);
+        let Some(subtopology) = subtopology else {
             let why = format!("Subtopology {id} not found in group description!");
             return Err(Failure::Usage(why));
         };
-        let repartitions = part.repartition_source_topics.iter().map(|topic| &topic.name);
-        for topic in part.source_topics.iter().chain(repartitions) {
+        let repartitions = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+        for topic in subtopology.source_topics.iter().chain(repartitions) {
             for partition in &task.partitions {
                 places.insert(TopicPartition::new(topic.clone(), *partition));
             }
@@ -102,7 +103,8 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     let groups = STREAMS.selected(cluster, given).await?;
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for group in &groups {
-        let described = match describe_group(cluster, group, false).await {
+        let with_topology = false;
+        let described = match describe_group(cluster, group, with_topology).await {
             Ok((described, _)) => Some(described),
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
             Err(error) => return Err(Exception::from(error).into()),
@@ -128,7 +130,9 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     }
 
     say(&if given.has("export") {
-        exported(&planned, given.values("group").len() != 1)
+        // The lines need a group column unless the command line names exactly one group.
+        let names_groups = given.values("group").len() != 1;
+        exported(&planned, names_groups)
     } else {
         table(&planned)
     });

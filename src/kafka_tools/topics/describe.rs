@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::options::{Options, REPORTS};
+use super::options::{Options, PARTITION_FILTERS};
 use super::topics;
 use crate::hash_order;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
@@ -189,9 +189,9 @@ async fn describe_in_pages(
 ) -> Result<(), Exception> {
     let mut cursor: Option<Cursor> = None;
     loop {
-        let after = cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
+        let next_topic = cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
         let remaining =
-            names.iter().filter(|name| after.is_none_or(|after| name.as_str() >= after));
+            names.iter().filter(|name| next_topic.is_none_or(|next| name.as_str() >= next));
         let requested =
             remaining.map(|name| TopicRequest { name: name.clone(), ..Default::default() });
         let request = DescribeTopicPartitionsRequest {
@@ -271,9 +271,9 @@ async fn add_reassignments(cluster: &mut Cluster, topics: &mut [Topic]) {
 /// `alive` are the live brokers.
 fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String {
     let given = &options.given;
-    // The filters that are given, such as `--under-replicated-partitions`. `topic.reports` tells
-    // whether one of them selects a partition.
-    let reports: Vec<_> = REPORTS.into_iter().filter(|report| given.has(report)).collect();
+    // The filters that are given, such as `--under-replicated-partitions`.
+    let filters: Vec<_> =
+        PARTITION_FILTERS.into_iter().filter(|filter| given.has(filter)).collect();
     let overridden_only = given.has("topics-with-overrides");
     let mut text = String::new();
     for topic in topics {
@@ -283,7 +283,8 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
             .filter(|(_, _, is_default)| !is_default)
             .map(|(name, value, _)| format!("{name}={value}"))
             .collect();
-        if reports.is_empty() && (!overridden_only || !overrides.is_empty()) {
+        let lacks_overrides = overridden_only && overrides.is_empty();
+        if filters.is_empty() && !lacks_overrides {
             let replicas = topic.partitions.first().map_or(0, |first| first.replication_factor());
             text.push_str(&format!(
                 "Topic: {}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {replicas}\tConfigs: {}\n",
@@ -298,8 +299,8 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
             continue;
         }
         for partition in &topic.partitions {
-            let is_selected = reports.is_empty()
-                || reports.iter().any(|report| topic.reports(partition, report, alive));
+            let is_selected = filters.is_empty()
+                || filters.iter().any(|filter| topic.is_selected_by(partition, filter, alive));
             if is_selected {
                 text.push_str(&partition.line(&topic.name));
             }
@@ -310,15 +311,14 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
 
 impl Topic {
     /// Returns the topic as JSON, with the partitions that the filters select. Returns `None` if
-    /// the filters leave nothing.
+    /// the filters leave nothing. `alive` are the live brokers.
     fn json(&self, options: &Options, alive: &BTreeSet<NodeId>) -> Option<Value> {
-        // The filters that are given, such as `--under-replicated-partitions`. `self.reports` tells
-        // whether one of them selects a partition. `alive` are the live brokers.
-        let reports: Vec<_> =
-            REPORTS.into_iter().filter(|report| options.given.has(report)).collect();
+        // The filters that are given, such as `--under-replicated-partitions`.
+        let filters: Vec<_> =
+            PARTITION_FILTERS.into_iter().filter(|filter| options.given.has(filter)).collect();
         let is_wanted = |partition: &&Partition| {
-            reports.is_empty()
-                || reports.iter().any(|report| self.reports(partition, report, alive))
+            filters.is_empty()
+                || filters.iter().any(|filter| self.is_selected_by(partition, filter, alive))
         };
         let partitions: Vec<_> =
             self.partitions.iter().filter(is_wanted).map(Partition::json).collect();
@@ -343,15 +343,20 @@ impl Topic {
         }))
     }
 
-    /// Whether the filter option `report` selects `partition`.
-    fn reports(&self, partition: &Partition, report: &str, alive: &BTreeSet<NodeId>) -> bool {
+    /// Whether the filter option `filter` selects `partition`.
+    fn is_selected_by(
+        &self,
+        partition: &Partition,
+        filter: &str,
+        alive: &BTreeSet<NodeId>,
+    ) -> bool {
         let min_isr = self
             .configs
             .iter()
             .find(|(name, _, _)| name == "min.insync.replicas")
             .and_then(|(_, value, _)| value.parse::<usize>().ok())
             .unwrap_or(1);
-        match report {
+        match filter {
             "under-replicated-partitions" => partition.isr.len() < partition.replication_factor(),
             "unavailable-partitions" => !alive.contains(&partition.leader),
             "under-min-isr-partitions" => partition.isr.len() < min_isr,

@@ -21,7 +21,7 @@ const ACTIONS: [(&str, Action); 5] = [
 ];
 
 /// The options that limit `--describe` to partitions in a certain state, such as under-replicated.
-pub(super) const REPORTS: [&str; 4] = [
+pub(super) const PARTITION_FILTERS: [&str; 4] = [
     "under-replicated-partitions",
     "unavailable-partitions",
     "under-min-isr-partitions",
@@ -96,9 +96,9 @@ fn check_required(options: &Options) -> Result<(), Stop> {
 
 /// Refuses options that do not go with the action or with each other.
 fn check_combinations(given: &Given) -> Result<(), Stop> {
-    let topic_level = ["alter", "create", "describe", "list", "delete"];
+    let all_actions = ["alter", "create", "describe", "list", "delete"];
     let actions_except = |allowed: &[&str]| -> Vec<&str> {
-        topic_level.into_iter().filter(|action| !allowed.contains(action)).collect()
+        all_actions.into_iter().filter(|action| !allowed.contains(action)).collect()
     };
 
     // Each option excludes all actions but those that it is meant for.
@@ -112,10 +112,10 @@ fn check_combinations(given: &Given) -> Result<(), Stop> {
         given.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
 
-    // `REPORTS` are the filters of `--describe`, such as `--under-replicated-partitions`.
-    for report in REPORTS {
-        given.exclude(report, &["topics-with-overrides"])?;
-        given.exclude(report, &actions_except(&["describe"]))?;
+    // These are the filters of `--describe`, such as `--under-replicated-partitions`.
+    for filter in PARTITION_FILTERS {
+        given.exclude(filter, &["topics-with-overrides"])?;
+        given.exclude(filter, &actions_except(&["describe"]))?;
     }
     given.exclude("topics-with-overrides", &actions_except(&["describe"]))?;
     given.exclude("if-exists", &actions_except(&["alter", "delete", "describe"]))?;

@@ -52,13 +52,13 @@ pub(super) async fn find(
     let open = find_old_transactions(cluster, &partitions, numbers.broker_id, timeout_ms)
         .await
         .map_err(|error| {
-            let on = numbers
-                // The text imitates Java's `Optional`, as in Kafka's message.
+            // The text imitates Java's `Optional`, as in Kafka's message.
+            let broker = numbers
                 .broker_id
                 .map_or("Optional.empty".to_owned(), |id| format!("Optional[{id}]"));
             let count = partitions.len();
             failed(
-                format!("Broker {on} has not described the producers of {count} partitions"),
+                format!("Broker {broker} has not described the producers of {count} partitions"),
                 error,
             )
         })?;

@@ -124,21 +124,21 @@ fn check_group(
     group: Option<&str>,
     protocol: Protocol,
 ) -> Result<(), Exception> {
-    let class = "org.apache.kafka.common.errors.";
+    let package = "org.apache.kafka.common.errors.";
     match group {
         // Automatic commits are on by default, so only an explicit setting needs a group.
         None if config.is_given("enable.auto.commit") && config.enable_auto_commit() => {
             let why = "enable.auto.commit=true needs a group.id.";
-            Err(Exception::new(&format!("{class}InvalidConfigurationException"), why))
+            Err(Exception::new(&format!("{package}InvalidConfigurationException"), why))
         }
         Some("") => {
             let why = "group.id is blank.";
-            let class = format!("{class}InvalidGroupIdException");
-            Err(Exception::new(&class, why))
+            Err(Exception::new(&format!("{package}InvalidGroupIdException"), why))
         }
+        // Only with the classic protocol does the client choose these two times.
         Some(_) if protocol == Protocol::Classic => {
-            let session = u64::try_from(config.session_timeout_ms()).unwrap_or(0);
-            if config.heartbeat_interval() < Duration::from_millis(session) {
+            let session_timeout_ms = u64::try_from(config.session_timeout_ms()).unwrap_or(0);
+            if config.heartbeat_interval() < Duration::from_millis(session_timeout_ms) {
                 return Ok(());
             }
             let why = "heartbeat.interval.ms must be below session.timeout.ms";

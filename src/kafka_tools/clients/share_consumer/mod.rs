@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 pub(crate) use acquired::Acquired;
 use member::Member;
 pub(crate) use session::{AcknowledgeType, Range};
-use session::{Sent, Session};
+use session::{Acknowledgements, Session};
 use settings::Settings;
 use vltava_client::consumer::{CLOSE_WAIT, Chunk, RETRY, is_fenced, is_transient};
 use vltava_client::{ClientError, Cluster};
@@ -58,7 +58,7 @@ pub(crate) struct ShareConsumer {
     sessions: BTreeMap<NodeId, Session>,
     fetches: JoinSet<Fetched>,
     /// The nodes with a fetch in flight, and the acknowledgements that it carries.
-    fetching: BTreeMap<NodeId, Sent>,
+    fetching: BTreeMap<NodeId, Acknowledgements>,
     /// Records that have been fetched, and that the next poll returns.
     buffer: Vec<Acquired>,
     /// Records that wait for their lock to be renewed. They are then handed out again.
@@ -135,7 +135,7 @@ impl ShareConsumer {
         if session.is_open() {
             session.acknowledge(acquired.id, range);
         } else {
-            let sent = Sent::from([(acquired.id, vec![range])]);
+            let sent = Acknowledgements::from([(acquired.id, vec![range])]);
             self.record_outcomes(sent, Some(ErrorCode::ShareSessionNotFound.message()));
         }
     }
@@ -326,7 +326,7 @@ impl ShareConsumer {
             .cluster
             .node(node)
             .await
-            .inspect_err(|error| self.fail_session(node, Sent::new(), error))?;
+            .inspect_err(|error| self.fail_session(node, Acknowledgements::new(), error))?;
         let version = connection.version_of::<ShareFetchRequest>()?;
 
         let session = self.sessions.entry(node).or_default();
@@ -423,18 +423,22 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends `node` its pending acknowledgements, and ends the session if `ends` is set. Does
-    /// nothing if there is no open session with the node.
-    async fn send_acknowledgements(&mut self, node: NodeId, ends: bool) -> Result<(), ClientError> {
+    /// Sends `node` its pending acknowledgements, and ends the session if `ends_session` is set.
+    /// Does nothing if there is no open session with the node.
+    async fn send_acknowledgements(
+        &mut self,
+        node: NodeId,
+        ends_session: bool,
+    ) -> Result<(), ClientError> {
         // A session allows one request at a time, so wait for the node's fetch first. Responses of
         // other nodes that arrive meanwhile are handled too.
         while self.fetching.contains_key(&node)
             && let Some(fetched) = self.fetches.join_next().await
         {
-            let Ok((other, answer)) = fetched else { continue };
-            match self.receive(other, answer) {
-                // Go on after a retriable error. Another node's does not affect these
-                // acknowledgements, and one of this node has failed them already.
+            let Ok((answering_node, answer)) = fetched else { continue };
+            match self.receive(answering_node, answer) {
+                // Go on after a retriable error. If it is from another node, it does not affect
+                // `node`. If it is from `node`, `receive` has already dealt with the session.
                 Err(error) if is_retriable(&error) => {
                     tracing::debug!(%error, "a share fetch failed")
                 }
@@ -449,10 +453,11 @@ impl ShareConsumer {
             .cluster
             .node(node)
             .await
-            .inspect_err(|error| self.fail_session(node, Sent::new(), error))?;
+            .inspect_err(|error| self.fail_session(node, Acknowledgements::new(), error))?;
         let version = connection.version_of::<ShareAcknowledgeRequest>()?;
         let session = self.sessions.entry(node).or_default();
-        let (request, sent) = session.acknowledgements(&self.member.id, &self.settings.group, ends);
+        let (request, sent) =
+            session.acknowledgements(&self.member.id, &self.settings.group, ends_session);
         let answer = connection
             .send(&request, version)
             .await
@@ -485,8 +490,8 @@ impl ShareConsumer {
         node: NodeId,
         code: i16,
         message: Option<String>,
-        sent: Sent,
-    ) -> Result<Sent, ClientError> {
+        sent: Acknowledgements,
+    ) -> Result<Acknowledgements, ClientError> {
         let error = ClientError::check(code, message).err();
         let code = error.as_ref().and_then(ClientError::code).unwrap_or(ErrorCode::None);
         self.sessions.entry(node).or_default().handle_response(code);
@@ -501,9 +506,9 @@ impl ShareConsumer {
 
     /// Forgets the session with a node that has not answered, and fails both the acknowledgements
     /// `sent` and those that were still pending.
-    fn fail_session(&mut self, node: NodeId, mut sent: Sent, error: &ClientError) {
+    fn fail_session(&mut self, node: NodeId, mut sent: Acknowledgements, error: &ClientError) {
         if let Some(mut session) = self.sessions.remove(&node) {
-            for (place, ranges) in session.take() {
+            for (place, ranges) in session.take_pending() {
                 sent.entry(place).or_default().extend(ranges);
             }
         }
@@ -513,20 +518,20 @@ impl ShareConsumer {
     /// Removes the acknowledgements of one partition from `sent`, and records their outcome.
     fn record_partition_outcome(
         &mut self,
-        sent: &mut Sent,
+        sent: &mut Acknowledgements,
         place: TopicIdPartition,
         code: i16,
         message: Option<String>,
     ) {
         if let Some(ranges) = sent.remove(&place) {
             let error = ClientError::check(code, message).err().map(|error| error.to_string());
-            self.record_outcomes(Sent::from([(place, ranges)]), error.as_deref());
+            self.record_outcomes(Acknowledgements::from([(place, ranges)]), error.as_deref());
         }
     }
 
     /// Records the outcome of acknowledgements. Records whose lock was renewed return to the
     /// buffer.
-    fn record_outcomes(&mut self, sent: Sent, error: Option<&str>) {
+    fn record_outcomes(&mut self, sent: Acknowledgements, error: Option<&str>) {
         for (id, mut ranges) in sent {
             let is_answered = |acquired: &Acquired| {
                 acquired.id == id && ranges.iter().any(|range| acquired.is_renewed_by(range))

@@ -57,7 +57,7 @@ pub(crate) struct Range {
 }
 
 /// The acknowledgements that a request carries.
-pub(super) type Sent = BTreeMap<TopicIdPartition, Vec<Range>>;
+pub(super) type Acknowledgements = BTreeMap<TopicIdPartition, Vec<Range>>;
 
 /// The client's state of a share session with one node.
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ pub(super) struct Session {
     /// The partitions that the node has in the session.
     partitions: BTreeSet<TopicIdPartition>,
     /// The acknowledgements for the next request.
-    waiting: Sent,
+    waiting: Acknowledgements,
 }
 
 impl Session {
@@ -105,14 +105,13 @@ impl Session {
         wanted: &BTreeSet<TopicIdPartition>,
         member: &str,
         settings: &Settings,
-    ) -> (ShareFetchRequest, Sent) {
-        // All pending acknowledgements go out with this request.
-        let carried = self.take();
+    ) -> (ShareFetchRequest, Acknowledgements) {
+        let acknowledgements = self.take_pending();
 
         // The request names the partitions that are new to the session, and those with
         // acknowledgements. Naming a partition adds it to the session. So the request also tells
         // the node to forget each partition that would then be in the session and is not wanted.
-        let acknowledged: BTreeSet<_> = carried.keys().copied().collect();
+        let acknowledged: BTreeSet<_> = acknowledgements.keys().copied().collect();
         let named = wanted.difference(&self.partitions).chain(&acknowledged).copied().collect();
         let in_session: BTreeSet<_> = self.partitions.union(&acknowledged).copied().collect();
         let forgotten = in_session.difference(wanted).copied().collect();
@@ -121,7 +120,7 @@ impl Session {
         let to_fetch_partition = |place: &TopicIdPartition| FetchPartition {
             partition_index: place.partition,
             acknowledgement_batches: batches(
-                carried.get(place),
+                acknowledgements.get(place),
                 |first_offset, last_offset, kind| share_fetch::AcknowledgementBatch {
                     first_offset,
                     last_offset,
@@ -135,13 +134,10 @@ impl Session {
             group_by_topic(&named, to_fetch_partition).into_iter().map(|(topic_id, partitions)| {
                 FetchTopic { topic_id, partitions, ..Default::default() }
             });
-        let forgotten = group_by_topic(&forgotten, |place| place.partition).into_iter();
+        let forgotten_topics = group_by_topic(&forgotten, |place| place.partition).into_iter().map(
+            |(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() },
+        );
 
-        let forgotten_topics = forgotten.map(|(topic_id, partitions)| ForgottenTopic {
-            topic_id,
-            partitions,
-            ..Default::default()
-        });
         let config = &settings.config;
         let request = ShareFetchRequest {
             group_id: Some(settings.group.clone()),
@@ -157,20 +153,19 @@ impl Session {
             forgotten_topics_data: forgotten_topics.collect(),
             ..Default::default()
         };
-        (request, carried)
+        (request, acknowledgements)
     }
 
-    /// Builds a request that only acknowledges, and that ends the session if `ends` is set. Returns
-    /// the request and the acknowledgements that it carries.
+    /// Builds a request that only acknowledges, and that ends the session if `ends_session` is set.
+    /// Returns the request and the acknowledgements that it carries.
     pub(super) fn acknowledgements(
         &mut self,
         member: &str,
         group: &str,
-        ends: bool,
-    ) -> (ShareAcknowledgeRequest, Sent) {
-        // All pending acknowledgements go out with this request.
-        let sent = self.take();
-        let partition = |place: &TopicIdPartition| AcknowledgePartition {
+        ends_session: bool,
+    ) -> (ShareAcknowledgeRequest, Acknowledgements) {
+        let sent = self.take_pending();
+        let to_acknowledge_partition = |place: &TopicIdPartition| AcknowledgePartition {
             partition_index: place.partition,
             acknowledgement_batches: batches(sent.get(place), |first_offset, last_offset, kind| {
                 share_acknowledge::AcknowledgementBatch {
@@ -183,15 +178,18 @@ impl Session {
             ..Default::default()
         };
         let places = sent.keys().copied().collect();
-        let topics =
-            group_by_topic(&places, partition).into_iter().map(|(topic_id, partitions)| {
-                AcknowledgeTopic { topic_id, partitions, ..Default::default() }
-            });
+        let topics = group_by_topic(&places, to_acknowledge_partition).into_iter().map(
+            |(topic_id, partitions)| AcknowledgeTopic {
+                topic_id,
+                partitions,
+                ..Default::default()
+            },
+        );
 
         let request = ShareAcknowledgeRequest {
             group_id: Some(group.to_owned()),
             member_id: Some(member.to_owned()),
-            share_session_epoch: if ends { FINAL } else { self.epoch },
+            share_session_epoch: if ends_session { FINAL } else { self.epoch },
             // A `Renew` does not finish a record, but extends its acquisition lock.
             is_renew_ack: sent.values().flatten().any(|range| range.kind == AcknowledgeType::Renew),
             topics: topics.collect(),
@@ -217,7 +215,7 @@ impl Session {
     }
 
     /// Takes the pending acknowledgements, sorted by offset within each partition.
-    pub(super) fn take(&mut self) -> Sent {
+    pub(super) fn take_pending(&mut self) -> Acknowledgements {
         let mut sent = std::mem::take(&mut self.waiting);
         for ranges in sent.values_mut() {
             ranges.sort_by_key(|range| range.first);
