@@ -76,9 +76,9 @@ impl Controls {
             let Ok(GroupReply::List(listed)) = reply else { return Ok(false) };
             is_done &= listed.error_code == ErrorCode::None.code();
             for group in listed.groups {
-                // Only `Ok(false)` asks for another try. A group without members gives an error,
-                // and needs nothing more.
-                is_done &= self.expire_group(&group.group_id).await != Ok(false);
+                // A group without members gives an error, and needs no further try.
+                let must_retry = self.expire_group(&group.group_id).await == Ok(false);
+                is_done &= !must_retry;
             }
         }
 
@@ -90,8 +90,9 @@ impl Controls {
                 .iter()
                 .filter(|transaction| transaction.transaction_state == Status::Ongoing.name())
             {
-                // `Ok(true)` is the result if the transaction has ended by itself meanwhile.
-                is_done &= self.abort(&transaction.transactional_id, Ok(true)).await?;
+                let outcome_if_already_ended = Ok(true);
+                is_done &=
+                    self.abort(&transaction.transactional_id, outcome_if_already_ended).await?;
             }
         }
         Ok(is_done)

@@ -49,8 +49,8 @@ impl Check {
             match self.check_volumes().await {
                 Volumes::Low(broker, log_dir) => {
                     last_low = Instant::now();
-                    // `stop_producers` returns the earlier state, so each change is logged once.
-                    if !self.quotas.stop_producers(true) {
+                    let were_stopped = self.quotas.stop_producers(true);
+                    if !were_stopped {
                         let limit = match self.least {
                             FreeSpace::Bytes(bytes) => format!("{bytes} bytes"),
                             FreeSpace::Ratio(ratio) => format!("{ratio} of the volume"),
@@ -67,7 +67,8 @@ impl Check {
                 // producers stay stopped for a while.
                 Volumes::Unknown if last_low.elapsed() < UNKNOWN_MAX => {}
                 Volumes::Enough | Volumes::Unknown => {
-                    if self.quotas.stop_producers(false) {
+                    let were_stopped = self.quotas.stop_producers(false);
+                    if were_stopped {
                         tracing::info!("producers may write again");
                     }
                 }

@@ -131,14 +131,21 @@ pub(super) fn lagging(
             let lags = state.is_replica(node_id)
                 && !state.is_in_sync(node_id)
                 && !state.adding_replicas.contains(&node_id);
-            let id = TopicIdPartition { topic_id: topic.id, partition };
+            if !lags {
+                continue;
+            }
+
             // A replica *yields* when it cannot serve, and has itself taken out of the in-sync set.
             // If all followers do, and this node lacks the key, the others probably lack it too.
-            if lags && !(all_yield(state) && lacks_key(id)) {
-                count += 1;
-                if count <= NAMED_MAX {
-                    names.push(format!("{}-{partition}", topic.name));
-                }
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            let all_followers_lack_key = all_yield(state) && lacks_key(id);
+            if all_followers_lack_key {
+                continue;
+            }
+
+            count += 1;
+            if count <= NAMED_MAX {
+                names.push(format!("{}-{partition}", topic.name));
             }
         }
     }

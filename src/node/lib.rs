@@ -209,8 +209,8 @@ async fn start_and_serve(
     warn_of_factors(&parts.config);
 
     // Start the supervision tree. `end` tells when its root has ended, and why.
-    let (ended, mut end) = oneshot::channel();
-    let root = tree::build(&parts).on_end(move |end| drop(ended.send(end))).start();
+    let (end_sender, mut end) = oneshot::channel();
+    let root = tree::build(&parts).on_end(move |reason| drop(end_sender.send(reason))).start();
     // Three tasks run outside of the tree. They pass questions about refused credentials to the
     // active controller, answer SIGQUIT, and send keep-alives to the service manager.
     task::spawn(refusals::attend(parts.clone()));
@@ -233,7 +233,7 @@ async fn start_and_serve(
             vltava_runtime::blocking::set_serving(true);
         }
         // The supervision tree has ended by itself.
-        end = &mut end => return finish(&parts, end.ok()),
+        reason = &mut end => return finish(&parts, reason.ok()),
         () = signals.next() => {
             notifier.stopping();
             return shut_down(&parts, &root, end).await;
@@ -253,7 +253,7 @@ async fn start_and_serve(
         }
     };
     tokio::select! {
-        end = &mut end => finish(&parts, end.ok()),
+        reason = &mut end => finish(&parts, reason.ok()),
         why = directories::lost(&parts) => give_up(&parts, &root, end, why).await,
         () = stop => shut_down(&parts, &root, end).await,
     }
@@ -311,14 +311,14 @@ async fn shut_down(
             redirect_clients(parts).await;
         }
     };
-    let succeeding = async {
+    let handing_over = async {
         if parts.config.is_controller()
             && tokio::time::timeout(SUCCESSION_MAX, hand_over_control(parts)).await.is_err()
         {
             tracing::warn!("no other controller has taken over");
         }
     };
-    tokio::join!(redirecting, succeeding);
+    tokio::join!(redirecting, handing_over);
 
     // Record the end of this process in the event history, and save that.
     history::close(parts, None).await;

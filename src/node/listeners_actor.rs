@@ -112,7 +112,7 @@ async fn apply_listeners(parts: Arc<NodeParts>, config: Arc<Config>, supervisor:
 async fn reload_security(
     parts: &Arc<NodeParts>,
     config: &Arc<Config>,
-    rehearsal: Arc<ControllerTlsCheck>,
+    tls_check: Arc<ControllerTlsCheck>,
 ) {
     let mut node_listener_refused = false;
     // The settings that were refused are listed for the operator, anew at each reload.
@@ -164,10 +164,10 @@ async fn reload_security(
         return;
     }
 
-    // `rehearsal` tests the new certificate files, before `routes` uses them for other nodes.
+    // Test the new certificate files, before `routes` uses them for other nodes.
     let routes = parts.routes.clone();
     let current = config.clone();
-    let renew = move || rehearsal.renew(&current).and_then(|()| routes.renew(&current));
+    let renew = move || tls_check.renew(&current).and_then(|()| routes.renew(&current));
     if let Ok(Err(why)) = spawn_blocking(renew).await {
         tracing::error!(
             why,
@@ -180,7 +180,7 @@ async fn reload_security(
 
 /// Reads the certificates again whose files have changed. Open connections go on, and new ones get
 /// the new certificate.
-async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<ControllerTlsCheck>) {
+async fn reload_certificates(parts: Arc<NodeParts>, tls_check: Arc<ControllerTlsCheck>) {
     let reloaded = spawn_blocking(move || {
         let listeners: Vec<_> = parts
             .bound
@@ -197,16 +197,16 @@ async fn reload_certificates(parts: Arc<NodeParts>, rehearsal: Arc<ControllerTls
             }
         }
 
-        // `rehearsal` tests the files before they are used for connections to controllers. It must
-        // see each change of them, as the listeners do.
-        let rehearsed = rehearsal.reload();
+        // Test the files before they are used for connections to controllers. The test runs even
+        // if its result is not needed, because it must see each change of the files.
+        let checked = tls_check.reload();
         // If a listener for nodes has refused the new files, the connections to other nodes keep
         // the old ones too. Otherwise this node would present a certificate that it refuses itself.
         if !node_listener_refused {
             log_reload("brokers", parts.routes.brokers.security.reload());
             log_reload(
                 "controllers",
-                rehearsed.and_then(|()| parts.routes.controllers.security.reload()),
+                checked.and_then(|()| parts.routes.controllers.security.reload()),
             );
         }
     });

@@ -101,11 +101,11 @@ fn check_identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uui
                 "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
             )));
         };
-        let owner = properties.node_id.unwrap_or(vltava_protocol::types::NONE);
+        let stored_node_id = properties.node_id.unwrap_or(vltava_protocol::types::NONE);
         let node_id = config.node_id();
-        if owner != node_id {
+        if stored_node_id != node_id {
             return Err(Error::Config(format!(
-                "{path} belongs to node {owner}, and this is node {node_id}. Correct \
+                "{path} belongs to node {stored_node_id}, and this is node {node_id}. Correct \
                  node.id or the directories"
             )));
         }

@@ -130,12 +130,12 @@ impl NodeParts {
         let logs = Arc::new(logs.with_master_keys(keys?));
         let tables = tables?;
         // `archive` is the object store of tiered storage, if one is configured.
-        let remote = archive?
-            .zip(remote_metadata?)
-            .map(|((store, warnings), settings)| {
-                Opened::new(&config, &files, store, &warnings, settings)
-            })
-            .transpose()?;
+        let remote = match (archive?, remote_metadata?) {
+            (Some((store, warnings)), Some(settings)) => {
+                Some(Opened::new(&config, &files, store, &warnings, settings)?)
+            }
+            _ => None,
+        };
         let routes = Routes::with_security(outbound?, &transport);
         let bound = Arc::new(Mutex::new(bind(&config, listeners, &balancers?, &transport)?));
 

@@ -67,29 +67,34 @@ async fn run(parts: Arc<NodeParts>) {
     let mut asked_peers = BTreeMap::new();
     let mut answers = Answers::new();
     let mut ask_at = Instant::now();
-    let mut serves = false;
+    let mut is_serving = false;
 
     loop {
         let peers = peers(&parts);
         if peers != asked_peers || answers.is_empty() || Instant::now() >= ask_at {
             let fresh = ask(&parts, &pools, &peers).await;
-            // A node that is cut off keeps the last answers. Once any peer tells its time, the old
-            // answers are dropped, so that nodes that are gone cannot outvote that peer. An answer
-            // is `None` if the peer runs Kafka or an earlier release, and so tells no time.
-            let has_time = fresh.values().any(Option::is_some);
-            answers.retain(|id, _| !has_time && peers.contains_key(id));
+            // An answer is `None` if the peer runs Kafka or an earlier release, and so tells no
+            // time.
+            let has_fresh_time = fresh.values().any(Option::is_some);
+            if has_fresh_time {
+                // Drop the old answers, so that nodes that are gone cannot outvote a live peer.
+                answers.clear();
+            } else {
+                // This node may be cut off, so it keeps the last answers of its peers.
+                answers.retain(|id, _| peers.contains_key(id));
+            }
             answers.extend(fresh);
 
             // If there are peers but none has ever answered, `deletions` gets `None`, which says
             // that there are other clocks, but that they are unknown.
             let clocks = answers.values().flatten().map(|answer| answer.ahead_ms).collect();
-            let is_confirmed = peers.is_empty() || !answers.is_empty();
-            deletions.compare_with(is_confirmed.then_some(clocks));
+            let are_clocks_unknown = !peers.is_empty() && answers.is_empty();
+            deletions.compare_with(if are_clocks_unknown { None } else { Some(clocks) });
             asked_peers = peers;
             ask_at = Instant::now() + ASK_EVERY;
         }
 
-        if serves {
+        if is_serving {
             // A broker that serves has the cluster's current settings, which deletions need.
             deletions.begin();
             report(&parts, &answers);
@@ -97,8 +102,8 @@ async fn run(parts: Arc<NodeParts>) {
 
         tokio::select! {
             biased;
-            () = parts.serving(), if !serves => {
-                serves = true;
+            () = parts.serving(), if !is_serving => {
+                is_serving = true;
                 ask_at = Instant::now();
             }
             () = sleep(TICK) => {}

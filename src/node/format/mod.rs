@@ -119,8 +119,9 @@ impl Request {
         }
 
         let mut empty = self.empty_directories(files, out)?;
-        // The metadata directory comes first. If the process died after formatting only others, a container would take
-        // the cluster for an existing one at its next start, and format the metadata directory without voters.
+        // Format the metadata directory first. Suppose that the process died after formatting only
+        // other directories. At its next start, a container would take the cluster for an existing
+        // one, and would format the metadata directory without voters.
         empty.sort_by_key(|directory| *directory != self.metadata_directory);
         if empty.is_empty() {
             say(out, "All of the log directories are already formatted.")?;

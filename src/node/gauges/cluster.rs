@@ -185,7 +185,7 @@ pub(super) fn topics(local: &LocalReplicas<'_>, image: &Image, reporter: Reporte
     let samples = samples_by("topic", partition_counts);
     let mut families = vec![Family::gauges("kafka_topic_partitions", "Partitions.", samples)];
 
-    // One node reports for the whole cluster what has no leader to report it.
+    // A single node reports the number of brokers, and the partitions that have no leader.
     if reporter.reports_leaderless {
         let brokers = image.cluster.alive_brokers().count() as f64;
         families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));

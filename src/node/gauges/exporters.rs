@@ -62,8 +62,7 @@ pub(super) fn topics(
     let burrow_cluster = labels(&[("cluster", &parts.cluster_id)]) + ",";
 
     // A topic's size counts all local replicas, and its offsets only the partitions led here.
-    // `listed` is a replica as the metadata has it, with its labels ready as text. A sum stays
-    // `None` until a known value is added to it.
+    // `listed` is a replica as the metadata has it, with its labels ready as text.
     let mut topics: Vec<(&str, TopicSums)> = Vec::new();
     for ScrapedReplica { listed, replica, view, size, end } in &local.replicas {
         let topic = &*replica.name.topic;
@@ -108,7 +107,7 @@ fn add(sum: &mut Option<f64>, value: Option<f64>) {
 fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
     let node_id = parts.config.node_id();
     let active_controller = parts.quorum.leader_and_epoch().leader_id;
-    let named =
+    let gauges =
         |name: &str, help, samples| Family::gauges(&format!("kminion_kafka_{name}"), help, samples);
 
     let mut families = Vec::new();
@@ -123,9 +122,9 @@ fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
             ("is_controller", (active_controller == Some(node_id)).to_string()),
         ];
         let info = vec![Sample { labels, value: 1.0 }];
-        families.push(named("broker_info", "1 for each broker, reported by that broker.", info));
+        families.push(gauges("broker_info", "1 for each broker, reported by that broker.", info));
         let size = vec![Sample { labels: vec![id], value: bytes }];
-        families.push(named("broker_log_dir_size_total_bytes", "Bytes of records.", size));
+        families.push(gauges("broker_log_dir_size_total_bytes", "Bytes of records.", size));
     }
 
     if active_controller == Some(node_id) {
@@ -137,7 +136,7 @@ fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
             ("cluster_id", parts.cluster_id.clone()),
         ];
         let info = vec![Sample { labels, value: brokers as f64 }];
-        families.push(named(
+        families.push(gauges(
             "cluster_info",
             "Brokers that serve, reported by the active controller.",
             info,
@@ -154,7 +153,7 @@ fn topic_infos(parts: &NodeParts, image: &Image, reporter: Reporter) -> Vec<Samp
     let mut infos = Vec::new();
     for topic in image.topics.iter().filter(|topic| reporter.reports_topic(topic)) {
         // One partition stands for the topic: the first that has a leader, or else the first of
-        // all. A topic is reported by the leader of that partition, so a leader is this node.
+        // all. If it has a leader, that is this node, because that leader reports the topic.
         let led = topic.partitions.iter().find(|(_, state)| state.leader().is_some());
         let Some((partition, state)) = led.or_else(|| topic.partitions.iter().next()) else {
             continue;

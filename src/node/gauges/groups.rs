@@ -193,16 +193,17 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
     fn add(&mut self, group: &Group) {
         let cluster = &self.cluster;
         let id = &group.surveyed.group_id;
-        let [partitions, lag_exporter, burrow, topics, kminion, worst, incomplete] =
+        let [partitions, lag_exporter, burrow, topics, kminion, max_lags, incomplete] =
             &mut self.tables;
 
         // For each topic, the sum of the offsets, and the sum of the lags that are known.
         let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
         let mut max_records = None::<f64>;
         let mut max_seconds = None::<f64>;
-        // A group's lag is incomplete if the end of one of its partitions is unknown, or if it is a
-        // share group whose positions (`shared`) could not be read.
-        let mut is_incomplete = group.shared.is_none();
+        // A group's lag is incomplete if it is a share group whose positions could not be read, or
+        // if the end of one of its partitions is unknown.
+        let lacks_share_positions = group.shared.is_none();
+        let mut is_incomplete = lacks_share_positions;
         for position in group.positions() {
             let lag = (self.lag_of)(&position);
             is_incomplete |= lag == Err(NoLag::UnknownEnd);
@@ -234,7 +235,7 @@ impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
             topics.add(&[("consumergroup", id), ("topic", topic)], [Some(offset_sum), lag_sum]);
             kminion.add(&[("group_id", id), ("topic_name", topic)], [Some(offset_sum), lag_sum]);
         }
-        worst.add(&[("cluster_name", cluster), ("group", id)], [max_records, max_seconds]);
+        max_lags.add(&[("cluster_name", cluster), ("group", id)], [max_records, max_seconds]);
         incomplete.add(&[("consumergroup", id)], [Some(flag(is_incomplete))]);
     }
 }

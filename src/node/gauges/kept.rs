@@ -24,10 +24,11 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     // so this iterator has one element or none.
     let comparer = parts.context.comparer.iter();
     let counts = comparer.clone().flat_map(|comparer| comparer.counts());
+
     // For each broker that is out of sync, the partitions whose compaction keeps tombstones for it.
     let awaited = parts.table.awaited_by_compaction();
     // A partition may wait for several replicas, and counts once.
-    let waiting = BTreeSet::from_iter(awaited.values().flatten()).len();
+    let waiting_partitions = BTreeSet::from_iter(awaited.values().flatten()).len();
 
     vec![
         Family::gauge(
@@ -48,7 +49,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::gauge(
             "vltava_compaction_waiting_partitions",
             "Partitions that this broker leads, in which compaction keeps old tombstones or markers for a replica that is out of sync.",
-            waiting as f64,
+            waiting_partitions as f64,
         ),
         Family::gauges(
             "vltava_log_set_aside_bytes",

@@ -41,22 +41,22 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
 
 /// The series that Kafka's brokers and its controllers both have, under different names.
 fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
-    let written = image.provenance.timestamp;
+    let written_at_ms = image.provenance.timestamp;
     let errors = parts.context.metrics.metadata_errors.load(Ordering::Relaxed);
-    let has_voters = !parts.config.controller_quorum_voters().is_empty();
+    let has_static_voters = !parts.config.controller_quorum_voters().is_empty();
     // Each row has the name on a broker, the name on a controller, the help text and the value.
     let rows = [
         (
             "last_applied_record_timestamp",
             "lastappliedrecordtimestamp",
             "When the last applied metadata was written, in ms since 1970.",
-            written as f64,
+            written_at_ms as f64,
         ),
         (
             "last_applied_record_lag_ms",
             "lastappliedrecordlagms",
             "The age of the last applied metadata, in ms.",
-            (parts.clock.now() - written) as f64,
+            (parts.clock.now() - written_at_ms) as f64,
         ),
         (
             "metadata_load_error_count",
@@ -68,7 +68,7 @@ fn progress(parts: &NodeParts, image: &Image) -> Vec<Family> {
             "ignored_static_voters",
             "ignoredstaticvoters",
             "1 when controller.quorum.voters is ignored, since the metadata log has the voters.",
-            flag(has_voters && parts.quorum.kraft_version() > 0),
+            flag(has_static_voters && parts.quorum.kraft_version() > 0),
         ),
     ];
 

@@ -44,7 +44,7 @@ pub(crate) const LATE_MS: Millis = 5 * 60_000;
 /// Registers the collectors that read the node's state at each scrape.
 ///
 /// `parts` has all components of the node, including the metrics. To avoid a reference cycle,
-/// `reading` wraps a collector so that it holds `parts` only weakly.
+/// `with_weak_parts` wraps a collector so that it holds `parts` only weakly.
 pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let quotas = parts.context.quotas.clone();
     let clock = parts.clock.clone();
@@ -58,7 +58,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
         metrics.on_scrape(move || telemetry.families(clock.monotonic()));
     }
 
-    metrics.on_scrape(reading(parts, |parts| {
+    metrics.on_scrape(with_weak_parts(parts, |parts| {
         parts.features.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
     }));
 
@@ -66,31 +66,34 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let replica_list = Mutex::default();
     let connections = connections::Rates::default();
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
-    metrics.on_scrape(reading(parts, move |parts| partitions(parts, &replica_list)));
-    metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
-    metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
-
-    metrics.on_scrape(reading(parts, node));
-    metrics.on_scrape(reading(parts, crate::survey::families));
-    metrics.on_scrape(reading(parts, crate::conditions::families));
-    // The partitions in which readers of masked fields wait for a schema.
-    metrics.on_scrape(reading(parts, masked_waits));
-    metrics.on_scrape(reading(parts, healer::families));
-    metrics.on_scrape(services::families);
-    metrics.on_scrape(reading(parts, kept::families));
-    metrics.on_scrape(reading(parts, tables::families));
-    metrics.on_scrape(reading(parts, master_keys::families));
-    metrics.on_scrape(reading(parts, |parts| Registry::new(parts.context.clone()).families()));
+    metrics.on_scrape(with_weak_parts(parts, move |parts| partitions(parts, &replica_list)));
+    metrics.on_scrape(with_weak_parts(parts, move |parts| connections.families(parts)));
     metrics
-        .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
-    metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
+        .on_scrape(with_weak_parts(parts, move |parts| threads.families(parts.clock.monotonic())));
+
+    metrics.on_scrape(with_weak_parts(parts, node));
+    metrics.on_scrape(with_weak_parts(parts, crate::survey::families));
+    metrics.on_scrape(with_weak_parts(parts, crate::conditions::families));
+    // The partitions in which readers of masked fields wait for a schema.
+    metrics.on_scrape(with_weak_parts(parts, masked_waits));
+    metrics.on_scrape(with_weak_parts(parts, healer::families));
+    metrics.on_scrape(services::families);
+    metrics.on_scrape(with_weak_parts(parts, kept::families));
+    metrics.on_scrape(with_weak_parts(parts, tables::families));
+    metrics.on_scrape(with_weak_parts(parts, master_keys::families));
+    metrics
+        .on_scrape(with_weak_parts(parts, |parts| Registry::new(parts.context.clone()).families()));
+    metrics.on_scrape(with_weak_parts(parts, |parts| {
+        share_partitions::page(&parts.context.share_partitions)
+    }));
+    metrics.on_scrape(with_weak_parts(parts, |parts| mirrors::page(&parts.context)));
 
     install_coordinators(metrics, parts);
     mailboxes::install(metrics, parts);
 }
 
 /// Wraps a collector so that it holds `NodeParts` by a weak reference, because `NodeParts` owns the metrics.
-fn reading<P: Default, F: Fn(&NodeParts) -> P>(
+fn with_weak_parts<P: Default, F: Fn(&NodeParts) -> P>(
     parts: &Arc<NodeParts>,
     read: F,
 ) -> impl Fn() -> P + use<P, F> {
@@ -178,8 +181,10 @@ fn install_coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
         families
     });
 
-    // The counts of transactions. A shard that does not answer is left out. Such a collector awaits
-    // its data, and returns a closure (`Found`) that turns the data into series on another thread.
+    // The collectors below await their data. Each then returns a closure (`Found`) that turns the
+    // data into series on another thread. A shard that does not answer is left out.
+    //
+    // The counts of transactions.
     let shards = parts.context.transactions.clone();
     metrics.on_scrape_ask(move || {
         let shards = shards.clone();

@@ -18,7 +18,7 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
     });
     let leader = leadership.leader_id.unwrap_or(NONE);
     let leads = leader == parts.config.node_id();
-    let (appended, fetched) = quorum.metrics().record_rates(end, leads, now);
+    let (append_rate, fetch_rate) = quorum.metrics().record_rates(end, leads, now);
 
     let mut rows = vec![
         ("current_leader", "The node that leads the quorum, or -1.", f64::from(leader)),
@@ -39,12 +39,12 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         (
             "append_records_rate",
             "Records per second that this node appends as the leader.",
-            appended,
+            append_rate,
         ),
         (
             "fetch_records_rate",
             "Records per second that this node fetches from the leader.",
-            fetched,
+            fetch_rate,
         ),
     ];
     rows.extend(leader_rows(quorum.metrics()));

@@ -42,12 +42,12 @@ pub(super) fn families(parts: &NodeParts) -> Vec<Family> {
         Family::counters(
             "vltava_table_rejected_records_total",
             "Records that fit no columns, and are in the table as bytes, since the table began.",
-            samples(&|writer| writer.lag.and(Some(writer.rejected.total))),
+            samples(&|writer| writer.lag.is_some().then_some(writer.rejected.total)),
         ),
         Family::counters(
             "vltava_table_missed_offsets_total",
             "Offsets that were deleted from the topic before the table got them, since the table began.",
-            samples(&|writer| writer.lag.and(Some(writer.missed.total))),
+            samples(&|writer| writer.lag.is_some().then_some(writer.missed.total)),
         ),
     ]
 }

@@ -206,17 +206,19 @@ fn parse(bytes: &[u8], history: &History) -> Ending {
     }
 
     // The lines after a damaged one are still loaded. `text` is `None` if its checksum is wrong.
-    // In the end, `has_ended` says whether the last complete line is the mark of a clean stop.
-    let mut is_sound = header.is_some();
-    let mut has_ended = false;
+    let mut is_damaged = header.is_none();
+    let mut last_line_is_end = false;
     for text in texts {
-        has_ended = text == Some(END);
-        is_sound &= has_ended || text.is_some_and(|text| history.load(text));
+        last_line_is_end = text == Some(END);
+        if !last_line_is_end {
+            let is_loaded = text.is_some_and(|text| history.load(text));
+            is_damaged |= !is_loaded;
+        }
     }
 
-    if !is_sound {
+    if is_damaged {
         Ending::Damaged
-    } else if has_ended && bytes.ends_with(b"\n") {
+    } else if last_line_is_end && bytes.ends_with(b"\n") {
         Ending::Clean
     } else {
         Ending::Unclean

@@ -124,7 +124,8 @@ pub(crate) async fn close(parts: &NodeParts, failure: Option<&str>) {
 async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
     let history = &*parts.context.history;
     let connections = pool(&parts.config, &parts.routes.controllers);
-    let mut link = Link { parts, history, connections, equal: None, without_history: None };
+    let mut link =
+        Link { parts, history, connections, equal_versions: None, without_history: None };
     let ask_interval =
         if parts.config.is_controller() { CONTROLLER_ASK_INTERVAL } else { BROKER_ASK_INTERVAL };
     let mut refresh_requests = history.asked.subscribe();
@@ -135,8 +136,9 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
         audit_changes(parts);
         // If the groups' offsets are encrypted, events that name a group are marked as private.
         history.encrypts_groups.store(may_encrypt_groups(parts), Relaxed);
-        // Store the new events. Those that may still be merged with later ones wait for a later
-        // tick.
+
+        // Store the new events. An incomplete event may still be merged with later ones, and waits
+        // for a later tick.
         let includes_incomplete = false;
         history.collect(includes_incomplete);
         ticks.send_replace(());
@@ -146,10 +148,10 @@ async fn follow(parts: &NodeParts, ticks: &watch::Sender<()>) {
         let leader = parts.quorum.leader_and_epoch().leader_id;
         let has_changed = last_compared != Some((request_count, leader, history.version()));
         if has_changed || Instant::now() >= ask_at {
-            let is_current =
+            let is_up_to_date =
                 matches!(timeout(COMPARISON_MAX, link.compare(leader)).await, Ok(Ok(true)));
             // Tell the callers that wait for a refresh whether the controller has answered.
-            history.refreshed.send_replace((request_count, is_current));
+            history.refreshed.send_replace((request_count, is_up_to_date));
             last_compared = Some((request_count, leader, history.version()));
             ask_at = Instant::now() + ask_interval;
         }
@@ -189,7 +191,7 @@ struct Link<'a> {
     history: &'a History,
     connections: Arc<Pool>,
     /// The versions of this history and of the controller's when neither lacked anything.
-    equal: Option<[(u64, u64); 2]>,
+    equal_versions: Option<[(u64, u64); 2]>,
     /// The active controller, if it keeps no history.
     without_history: Option<NodeId>,
 }
@@ -216,25 +218,29 @@ impl Link<'_> {
         loop {
             let answer = events::exchange(&connection, &ours).await?;
             // `accept` stores the controller's events, and fails if they are of another cluster.
-            let Some(theirs) = answer.filter(|theirs| self.history.accept(theirs)) else {
-                self.set_without_history(leader);
-                return Ok(false);
+            let theirs = match answer {
+                Some(theirs) if self.history.accept(&theirs) => theirs,
+                _ => {
+                    self.set_without_history(leader);
+                    return Ok(false);
+                }
             };
             self.set_without_history(None);
             // Neither history has changed since they were last found equal.
-            if self.equal == Some([ours.version, theirs.version]) {
+            if self.equal_versions == Some([ours.version, theirs.version]) {
                 return Ok(true);
             }
 
             let our_next = self.history.offer(&theirs);
-            // The histories are equal once a whole round with stocks has brought nothing new.
+            // The histories are equal once this node has sent its `stock`, and neither side has
+            // further events for the other.
             if ours.stock.is_some()
                 && has_nothing_new(&our_next, &ours)
                 && has_nothing_new(&theirs, &their_previous)
             {
                 // Events that the controller has already dropped may be missing here. Note that.
                 self.history.note_dropped(&theirs);
-                self.equal = Some([our_next.version, theirs.version]);
+                self.equal_versions = Some([our_next.version, theirs.version]);
                 return Ok(true);
             }
             ours = our_next;

@@ -73,6 +73,7 @@ impl Answering {
         // Start an actor for each controller listener. All of them run on this thread.
         let mut root = Supervisor::new("node", Intensity::per_minute(30), clock.clone());
         let limits = ConnectionLimits::new(connection_bounds(&config));
+        let mailbox_capacity = 16;
         for listener in config.controller_listeners() {
             let bound = bind_one(listener, &config, &environment.transport)?;
             let spec = ListenerSpec {
@@ -88,8 +89,13 @@ impl Answering {
                 idle_max: IDLE_MAX,
                 admission: watch::Sender::new(Admission::Serve).subscribe(),
             };
-            // 16 is the capacity of the actor's mailbox.
-            let actor = child(&listener.name, 16, &Handle::default(), spec, ListenerActor::new);
+            let actor = child(
+                &listener.name,
+                mailbox_capacity,
+                &Handle::default(),
+                spec,
+                ListenerActor::new,
+            );
             root = root.child(actor.stop_within(Duration::from_secs(1)));
         }
 
@@ -113,7 +119,13 @@ impl Answering {
                 host_names: known_names(&config),
                 clock: clock.clone(),
             };
-            root = root.child(child("metrics", 16, &Handle::default(), spec, MetricsActor::new));
+            root = root.child(child(
+                "metrics",
+                mailbox_capacity,
+                &Handle::default(),
+                spec,
+                MetricsActor::new,
+            ));
         }
         Ok(Self { root: root.start(), context, metrics })
     }

@@ -121,8 +121,9 @@ impl Machine {
             });
 
             // An address may lead to a node of another cluster by mistake. So the cluster is
-            // trusted only if the operator has given its id, if a majority of the addresses is in
-            // it, or if nobody disagrees and its controllers have one of these addresses.
+            // trusted only in three cases: the operator has given its id; a majority of the first
+            // controllers is in it; or no answer names another cluster, and one of the cluster's
+            // controllers advertises an address that this node has asked.
             let agreeing = members.iter().filter(|(_, other)| other.cluster_id == *id).count();
             let all_agree = agreeing == members.len();
             let is_trusted = self.expected.is_some()

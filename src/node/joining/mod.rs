@@ -55,14 +55,14 @@ pub struct FirstStart {
 }
 
 /// Formats the node's directories that are empty. If all are empty, it first waits until it knows
-/// the cluster. `first` has what the operator has given for the first start.
+/// the cluster. `first_start` has what the operator has given for the first start.
 ///
 /// # Errors
 /// A directory or a port cannot be used, or a directory belongs to another node or cluster.
 pub async fn format_for_cluster(
     config: &Config,
     environment: &Environment,
-    first: FirstStart,
+    first_start: FirstStart,
 ) -> Result<(), Error> {
     let files = &*environment.files;
     let dir = config.metadata_log_dir();
@@ -72,9 +72,9 @@ pub async fn format_for_cluster(
     // With only empty directories, a broker that is given the cluster's id need not ask. A
     // controller must still learn whether it is one of the first voters.
     let known_cluster = match stored_cluster_in(files, config)? {
-        Some(stored) => Some(first.cluster_id.clone().unwrap_or(stored)),
+        Some(stored) => Some(first_start.cluster_id.clone().unwrap_or(stored)),
         None if config.is_controller() => None,
-        None => first.cluster_id.clone(),
+        None => first_start.cluster_id.clone(),
     };
     check_unused(files, config)?;
 
@@ -86,10 +86,10 @@ pub async fn format_for_cluster(
     if let Some(cluster_id) = known_cluster {
         request.cluster_id = cluster_id;
     } else {
-        let listed = if first.controllers.is_empty() {
+        let listed = if first_start.controllers.is_empty() {
             config.controller_quorum_bootstrap_servers()
         } else {
-            &first.controllers
+            &first_start.controllers
         };
         let controllers: BTreeSet<Address> = listed.iter().cloned().collect();
 
@@ -103,9 +103,10 @@ pub async fn format_for_cluster(
         let founder = controllers.first().map(address_text).unwrap_or_default();
         let identity = store_identity(files, config, founder)?;
         request.directory_id = Some(identity.directory_id);
-        request.scram = first.users;
+        request.scram = first_start.users;
         let (cluster_id, voters) =
-            find_cluster(config, environment, identity, first.cluster_id, &controllers).await?;
+            find_cluster(config, environment, identity, first_start.cluster_id, &controllers)
+                .await?;
         request.cluster_id = cluster_id;
         request.initial_voters = voters;
     }
@@ -141,9 +142,8 @@ fn check_unused(files: &dyn Files, config: &Config) -> Result<(), Error> {
     // data.
     let first_snapshot = SnapshotId::BOOTSTRAP.file_name();
     let entries = files.list(&log).unwrap_or_default();
-    if is_unformatted(files, &dir)
-        && entries.iter().any(|entry| !entry.name.starts_with(&first_snapshot))
-    {
+    let has_log_files = entries.iter().any(|entry| !entry.name.starts_with(&first_snapshot));
+    if is_unformatted(files, &dir) && has_log_files {
         return Err(Error::Config(format!(
             "{} has a metadata log but no meta.properties: bring that file back. Move the log away only if \
              other controllers have the metadata",
@@ -196,8 +196,9 @@ async fn find_cluster(
         Machine::new(identity, expected_id.clone(), is_own_address(config, controllers));
     let routes = Routes::new(config, &environment.transport)?;
     // The health endpoint shows the obstacle as the reason why the node is not ready.
-    let (obstacle, shown) = watch::channel("no controller has answered yet".to_owned());
-    let answering = Answering::start(config, environment, &routes, machine.stage(), shown)?;
+    let (obstacle, obstacle_receiver) = watch::channel("no controller has answered yet".to_owned());
+    let answering =
+        Answering::start(config, environment, &routes, machine.stage(), obstacle_receiver)?;
     let pool = pool(config, &routes.controllers);
 
     let addresses = in_brackets(controllers.iter().map(address_text));

@@ -182,8 +182,8 @@ pub(super) fn recovered_image(
         delta.replay(&record)?;
     }
 
-    // Jump to an offset and an epoch that the lost quorum cannot have reached. `NUMBERS` and
-    // `EPOCHS` are the scales of the jumps, for offsets and ids and for epochs.
+    // Jump to an offset and an epoch that the lost quorum cannot have reached. `NUMBERS` says how
+    // far offsets and ids jump, and `EPOCHS` how far epochs do.
     let mut end_offset = lane.unused(&copies, NUMBERS, |copy| copy.end.offset);
     let mut epoch = lane.unused(&copies, EPOCHS, |copy| copy.end.epoch.into());
     // The node's own metadata could not be read, so jump beyond what the names of its files show.
@@ -194,9 +194,10 @@ pub(super) fn recovered_image(
     }
     let epoch = to_epoch(epoch)?;
 
-    // Producer ids jump in the same way.
     let (mut image, _) =
         delta.apply(Provenance { offset: end_offset - 1, epoch, ..source.image.provenance });
+
+    // Producer ids jump in the same way.
     image.next_producer_id = lane.unused(&copies, NUMBERS, |copy| copy.image.next_producer_id);
     if end_offset.max(image.next_producer_id) > i64::MAX / 2 {
         return Err(Error::Corrupt(

@@ -66,7 +66,7 @@ pub struct Plan {
     /// Whether the node's metadata is only the result of an earlier run of this plan.
     is_repeated: bool,
     /// Whether the node has followed a history that the recovery gives up.
-    abandons: bool,
+    abandons_history: bool,
     /// The voters of the new quorum, or `None` if the settings name them.
     voters: Option<Vec<InitialVoter>>,
     /// The position of `snapshot` in the metadata log.
@@ -104,10 +104,10 @@ impl Plan {
             Err(Error::Corrupt(_)) => None,
             read => read?,
         };
-        // `is_repeated`: this recovery has already run here. `abandons`: this node has followed a
-        // history that the recovery gives up.
+        // Whether this same recovery has already run on this node.
         let is_repeated = own_copy.as_ref().is_some_and(|own| own.is_made_from(&source.copy));
-        let mut abandons = false;
+        // Whether this node has followed a history that the recovery gives up.
+        let mut abandons_history = false;
         if let Some(own_copy) = &own_copy
             && !is_repeated
         {
@@ -117,14 +117,15 @@ impl Plan {
             {
                 return refuse(format!("this node's own metadata {why}"));
             }
-            abandons = loss.is_some() || own_copy.conflict(&source.copy).is_some();
+            abandons_history = loss.is_some() || own_copy.conflict(&source.copy).is_some();
         }
+
+        // If the node's own copy is corrupt, the highest position in the names of its files stands
+        // in for it.
+        let highest_named = replacing::highest_named(files, &dir)?;
 
         // Offsets, epochs and ids jump beyond all that the lost quorum may have handed out. The
         // lane is the range in which they land, so that two separate recoveries do not collide.
-        // `highest_named` is the highest position in the names of this node's metadata files. It
-        // stands in for the node's own copy if that is corrupt.
-        let highest_named = replacing::highest_named(files, &dir)?;
         let voters = choose_voters(files, config, request)?;
         let lane = choose_lane(config, voters.as_deref(), &source.copy);
         let image =
@@ -141,7 +142,7 @@ impl Plan {
         };
         let snapshot = snapshot::encode(&image, &contents, time)?;
         let id = SnapshotId::from_provenance(image.provenance);
-        Ok(Self { source, is_repeated, abandons, voters, id, snapshot, image })
+        Ok(Self { source, is_repeated, abandons_history, voters, id, snapshot, image })
     }
 
     /// Changes the stopped node's directories, and returns where its former metadata is saved, if it had any.
@@ -152,7 +153,7 @@ impl Plan {
         let _lock = replacing::lock(files, config)?;
         let dir = replacing::log_dir(config);
         let saved = if self.is_repeated { None } else { replacing::save(files, config)? };
-        if self.abandons {
+        if self.abandons_history {
             replacing::mark_logs(files, config)?;
         }
 
@@ -174,11 +175,11 @@ impl Plan {
             .controller_quorum_voters()
             .iter()
             .map(|voter| name(voter.id, &voter.host, voter.port));
-        let stored =
+        let dynamic =
             self.voters.iter().flatten().map(|voter| name(voter.id, &voter.host, voter.port));
-        let voters: Vec<_> = fixed.chain(stored).collect();
+        let voters: Vec<_> = fixed.chain(dynamic).collect();
 
-        let others = match voters.len() {
+        let advice = match voters.len() {
             1 => {
                 "Recover no other controller: further ones join this one.\n\
                  Start it before any old controller: a majority of those would form their own quorum."
@@ -186,7 +187,7 @@ impl Plan {
             _ => "Recover each of them from the same copy, before any is started.",
         };
         format!(
-            "Recover from {}\nThe voters will be {}. {others}\n\
+            "Recover from {}\nThe voters will be {}. {advice}\n\
              The metadata goes on at epoch {} and offset {}, and producer ids at {}.\n\
              All partitions elect their leaders anew, with higher epochs.\n\
              Deletions are paused until you remove the setting deletions.paused.\n",

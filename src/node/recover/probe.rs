@@ -121,13 +121,15 @@ pub(super) async fn absent_brokers(
     let listener = config.inter_broker_listener_name();
 
     let brokers = plan.image.cluster.brokers.values().filter(|broker| !voters.contains(&broker.id));
-    let asked = brokers.map(async |broker| {
+    let probes = brokers.map(async |broker| {
         let endpoint = broker.endpoint(&listener).or(broker.listeners.first())?;
         // A controller may lack the brokers' credentials, so a failed connection does not prove
         // that the broker is down. A refused login, or a connection that the broker closes or
         // resets, shows that it runs. A timeout, or any other loss of the connection, counts as
         // silence.
-        let error = pool.connection(&host_port(&endpoint.host, endpoint.port)).await.err()?;
+        let Err(error) = pool.connection(&host_port(&endpoint.host, endpoint.port)).await else {
+            return None;
+        };
         let is_silent = match error {
             ClientError::Disconnected(why) => {
                 !matches!(why.kind(), UnexpectedEof | ConnectionReset)
@@ -136,7 +138,7 @@ pub(super) async fn absent_brokers(
         };
         is_silent.then_some(broker.id)
     });
-    Ok(together(asked).await.into_iter().flatten().collect())
+    Ok(together(probes).await.into_iter().flatten().collect())
 }
 
 /// Refuses if a controller has a leader in the cluster `cluster_id`, or runs but does not tell.
@@ -201,10 +203,9 @@ pub(super) async fn find_leader(
     }
 
     // Two leaders whose voters have no node in common belong to separate quorums.
-    let warning = if with_leader
-        .iter()
-        .any(|other| are_apart(&first.report.voters, &other.report.voters))
-    {
+    let has_separate_quorums =
+        with_leader.iter().any(|other| are_apart(&first.report.voters, &other.report.voters));
+    let warning = if has_separate_quorums {
         "Warning: the controllers in the settings are in different quorums, and this node will follow any. Stop the wrong ones before you start it.\n"
     } else {
         ""

@@ -139,11 +139,11 @@ pub(super) fn save(files: &dyn Files, config: &Config) -> Result<Option<PathBuf>
 
     // Copy into a temporary folder, after removing what an interrupted attempt has left of it.
     let unfinished = dir.join("replacing");
-    let failed = || Error::io(unfinished.display());
-    remove_folder(files, &unfinished).map_err(failed())?;
-    files.create_dir(&unfinished).map_err(failed())?;
+    let to_error = || Error::io(unfinished.display());
+    remove_folder(files, &unfinished).map_err(to_error())?;
+    files.create_dir(&unfinished).map_err(to_error())?;
     for name in to_save {
-        copy_file(files, &dir.join(&name), &unfinished.join(&name)).map_err(failed())?;
+        copy_file(files, &dir.join(&name), &unfinished.join(&name)).map_err(to_error())?;
     }
     if let Some(properties) = MetaProperties::read(files, &config.metadata_log_dir())? {
         properties.write(files, &unfinished)?;
@@ -152,15 +152,15 @@ pub(super) fn save(files: &dyn Files, config: &Config) -> Result<Option<PathBuf>
     // Make the folder durable, and rename it with the next free number.
     let last_number = files
         .list(&dir)
-        .map_err(failed())?
+        .map_err(to_error())?
         .iter()
         .filter_map(|entry| entry.name.strip_prefix(SAVED_PREFIX)?.parse::<u32>().ok())
         .max()
         .unwrap_or(0);
     let saved = dir.join(format!("{SAVED_PREFIX}{}", u64::from(last_number) + 1));
-    files.fsync_dir(&unfinished).map_err(failed())?;
-    files.rename(&unfinished, &saved).map_err(failed())?;
-    files.fsync_dir(&dir).map_err(failed())?;
+    files.fsync_dir(&unfinished).map_err(to_error())?;
+    files.rename(&unfinished, &saved).map_err(to_error())?;
+    files.fsync_dir(&dir).map_err(to_error())?;
     Ok(Some(saved))
 }
 

@@ -49,12 +49,15 @@ impl Survivor {
 
         // `meta.properties` is beside `__cluster_metadata-0`, but inside a directory that a
         // recovery has saved.
-        let outer = if path.ends_with(&name) { path.parent().unwrap_or(path) } else { path };
-        match MetaProperties::read(files, outer)?.and_then(|properties| properties.cluster_id) {
+        let properties_dir =
+            if path.ends_with(&name) { path.parent().unwrap_or(path) } else { path };
+        match MetaProperties::read(files, properties_dir)?
+            .and_then(|properties| properties.cluster_id)
+        {
             Some(cluster_id) => Ok(Self { path: path.to_owned(), cluster_id, copy }),
             None => refuse(format!(
                 "{} lacks the node's meta.properties, which names the cluster",
-                outer.display()
+                properties_dir.display()
             )),
         }
     }

@@ -80,11 +80,12 @@ fn note_serving(serving: &mut BTreeMap<NodeId, Millis>, peers: &Peers, now: Mill
     }
 }
 
-/// Whether the node `id` stays up if the claims of the nodes with ids up to `last_claim` succeed.
-fn stays(peers: &Peers, id: NodeId, last_claim: NodeId) -> bool {
+/// Whether the node `id` stays up if the claims of the nodes with ids up to `highest_stopping_id`
+/// succeed.
+fn stays_up(peers: &Peers, id: NodeId, highest_stopping_id: NodeId) -> bool {
     match peers.get(&id) {
         Some(Stage::Serving | Stage::Waiting) => true,
-        Some(Stage::Claiming) => id > last_claim,
+        Some(Stage::Claiming) => id > highest_stopping_id,
         _ => false,
     }
 }
@@ -126,9 +127,10 @@ impl Machine {
         step
     }
 
-    /// Describes the harm of stopping this node, if the nodes with ids up to `last_claim` that have
-    /// announced ("claimed") their own stop go down too. Returns `None` if stopping is safe.
-    fn obstacle(&self, survey: &Survey, last_claim: NodeId) -> Option<String> {
+    /// Describes the harm of stopping this node, if the nodes with ids up to `highest_stopping_id`
+    /// that have announced ("claimed") their own stop go down too. Returns `None` if stopping is
+    /// safe.
+    fn obstacle(&self, survey: &Survey, highest_stopping_id: NodeId) -> Option<String> {
         // If the whole cluster is being stopped, waiting would protect nobody. So once other nodes
         // are seen stopping, or the quorum has no leader, the quorum is protected only while
         // another voter still serves, and the partitions only while another broker does.
@@ -149,21 +151,27 @@ impl Machine {
         if let Some(voters) = voters
             && (survey.voter_count > 2 || survey.is_growing)
         {
-            // `stays` is true for the other nodes that stay up. They must be a majority.
-            let left = caught_up.iter().filter(|id| stays(voters, **id, last_claim)).count();
-            if left <= survey.voter_count / 2 {
+            // The other voters that have caught up, and that stay up, must be a majority.
+            let remaining =
+                caught_up.iter().filter(|id| stays_up(voters, **id, highest_stopping_id)).count();
+            if remaining <= survey.voter_count / 2 {
                 let count = survey.voter_count;
-                return Some(format!("the quorum would keep only {left} of its {count} voters"));
+                return Some(format!(
+                    "the quorum would keep only {remaining} of its {count} voters"
+                ));
             }
         }
 
         for Partition { name, isr, replicas, min_isr } in partitions {
-            let left = isr.iter().filter(|id| stays(&survey.brokers, **id, last_claim)).count();
+            let remaining = isr
+                .iter()
+                .filter(|id| stays_up(&survey.brokers, **id, highest_stopping_id))
+                .count();
             // Waiting cannot give a partition more replicas than it has besides this one.
             let needed = (*min_isr).min(replicas.saturating_sub(1));
-            if left < needed {
+            if remaining < needed {
                 return Some(format!(
-                    "{name} would keep {left} replicas in sync, and needs {needed}"
+                    "{name} would keep {remaining} replicas in sync, and needs {needed}"
                 ));
             }
         }

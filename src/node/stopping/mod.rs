@@ -103,8 +103,8 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
     let voters = parts.quorum.voters();
     let has_vote = voters.get(own_id).is_some() && !parts.quorum.is_joining();
 
-    // Only a voter asks the other controllers. Those that are not voters matter only to a quorum of
-    // one or two, which they may be about to join.
+    // Controllers that are not voters matter only to a quorum of one or two, which they may be
+    // about to join.
     let listener = config.controller_listener_name();
     let mut controller_addresses = BTreeMap::new();
     if voters.len() <= 2 {
@@ -120,6 +120,7 @@ async fn survey(parts: &NodeParts, controllers: &Arc<Pool>, brokers: &Arc<Pool>)
             controller_addresses.insert(voter.key.id, host_port(&endpoint.host, endpoint.port));
         }
     }
+    // Only a voter asks the other controllers.
     controller_addresses.retain(|id, _| has_vote && *id != own_id);
 
     // Only a broker asks the other brokers.
@@ -180,14 +181,11 @@ async fn caught_up_voters(parts: &NodeParts, controllers: &Pool) -> Option<BTree
         return None;
     }
 
-    // `shown` is the last offset of the metadata that this node has published. Only the wait
-    // matters. Its result would hold a lock on the channel, and is dropped at once.
+    // Wait until this node has published the committed metadata. The result of the wait holds a
+    // lock on the channel, and so is dropped at once.
     let mut published_offset = parts.context.shown.subscribe();
-    drop(
-        timeout(METADATA_MAX, published_offset.wait_for(|last| *last >= committed - 1))
-            .await
-            .ok()?,
-    );
+    let has_published = published_offset.wait_for(|last| *last >= committed - 1);
+    drop(timeout(METADATA_MAX, has_published).await.ok()?);
 
     // A voter keeps up if it was caught up at most a fetch timeout before the latest one was.
     let voters = &described.current_voters;

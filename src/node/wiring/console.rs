@@ -79,12 +79,12 @@ pub(crate) fn listener(parts: &Arc<NodeParts>, name: &str) -> Child {
     let users_of = gate.needs_login().then_some(&*gate.listener);
     let spec = endpoint.spec(parts, users_of, host_names);
 
-    // The closure runs at each start of the actor, and gives it its own clones. 16 is the capacity
-    // of the actor's mailbox.
+    // The closure runs at each start of the actor, and gives it its own clones.
     let gate = gate.clone();
     let status = parts.status.clone();
     let route = parts.routes.brokers.clone();
-    Child::new(name, 16, &Handle::default(), move |watch| {
+    let mailbox_capacity = 16;
+    Child::new(name, mailbox_capacity, &Handle::default(), move |watch| {
         let gate = gate.clone();
         let status = status.clone();
         let route = route.clone();

@@ -67,11 +67,12 @@ pub(crate) fn build(
     // they get a weak reference to the context while it is being built.
     Arc::new_cyclic(|context| {
         // Each call makes a separate pool of connections to the other brokers.
-        let peers = || connections::to_brokers(&current, &image, routes);
-        let share_persister = share::persister(node_id, &image, &share_coordinator, context, peers);
+        let new_peers = || connections::to_brokers(&current, &image, routes);
+        let share_persister =
+            share::persister(node_id, &image, &share_coordinator, context, new_peers);
         let services = Services { config: &current, image: &image, clock, metrics: &metrics };
         let share_partitions =
-            share::partitions(context, &partitions, services, &share_persister, peers());
+            share::partitions(context, &partitions, services, &share_persister, new_peers());
 
         Context {
             node_id,
@@ -80,7 +81,7 @@ pub(crate) fn build(
             clock: clock.clone(),
             // The last metadata offset that `image` includes. Nothing is loaded yet.
             shown: Arc::new(watch::Sender::new(-1)),
-            comparer: Some(Comparer::new(node_id, partitions.clone(), logs.clone(), peers())),
+            comparer: Some(Comparer::new(node_id, partitions.clone(), logs.clone(), new_peers())),
             partitions,
             logs: Some(logs.clone()),
             mover: Handle::default(),
@@ -92,9 +93,9 @@ pub(crate) fn build(
             readers: Arc::default(),
             share_sessions: Default::default(),
             controller: connections::clients_controller(config, &quorum, controller, clock, routes),
-            verifications: BrokerBatches::new(peers()),
-            markers: BrokerBatches::new(peers()),
-            brokers: peers(),
+            verifications: BrokerBatches::new(new_peers()),
+            markers: BrokerBatches::new(new_peers()),
+            brokers: new_peers(),
             groups: Shards::default(),
             transactions: Shards::default(),
             share_partitions,

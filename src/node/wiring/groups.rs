@@ -22,7 +22,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
 
     // Offsets that a group loses are saved in a note, so that `vltava undo` can restore them.
     let write_note = notes::writer(parts, OFFSETS_TOPIC);
-    let keep: LostOffsetsSink =
+    let save_lost_offsets: LostOffsetsSink =
         Arc::new(move |group, lost| write_note(group, Cause::Offsets(lost)));
 
     shards::manager(
@@ -38,7 +38,7 @@ pub(crate) fn manager(parts: &Arc<NodeParts>, name: &str) -> Child {
                 .with_live_settings(settings.clone())
                 .with_metrics(metrics.clone())
                 .with_recorder(events.clone())
-                .with_lost_offsets_sink(keep.clone())
+                .with_lost_offsets_sink(save_lost_offsets.clone())
                 .with_member_count(member_count.for_another_shard())
         },
     )

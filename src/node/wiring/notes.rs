@@ -48,8 +48,8 @@ pub(super) fn writer(
             image.load().topics.by_name(topic).map_or(1, |topic| topic.partitions.len());
         let replica = table.find(&TopicPartition::new(topic, partition_for(key, partitions)));
         let now = table.deletions().stamp(&clock);
-        let Some((replica, place_in_queue)) = replica.zip(queue.clone().try_acquire_owned().ok())
-        else {
+        let place_in_queue = queue.clone().try_acquire_owned().ok();
+        let Some((replica, place_in_queue)) = replica.zip(place_in_queue) else {
             // This time is compared with those of deletions, which come from the controller's
             // clock. That clock may be ahead, so the time is raised to that of the latest deletion.
             table.miss_note(after_deletions(&image.load(), now));
@@ -60,7 +60,7 @@ pub(super) fn writer(
         // The caller's weak reference ends when the task below drops `pending`. The token from
         // `keeping` shows that background work for `vltava undo` is under way.
         let pending = Arc::new(());
-        let is_pending = Arc::downgrade(&pending);
+        let weak_pending = Arc::downgrade(&pending);
         let guards = (pending, place_in_queue, table.keeping());
         let logs = logs.clone();
         let table = table.clone();
@@ -81,7 +81,7 @@ pub(super) fn writer(
                 tracing::warn!(topic, %error, "a note for undo cannot be kept");
             }
         });
-        is_pending
+        weak_pending
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
     let backup =
         vltava_metadata::store::SnapshotBackup::new(&config.metadata_log_dir().join(metadata_dir));
     // Each call makes a separate pool of connections to the controllers.
-    let links = || {
+    let new_pool = || {
         counted_pool(config, &parts.routes.controllers, Some(parts.features.quorum.traffic.clone()))
     };
 
@@ -71,7 +71,7 @@ pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
         auto_join: config.controller_quorum_auto_join_enable(),
         auto_format: config.controller_quorum_auto_format_enable(),
         // One pool each for fetches, for elections and for changes.
-        peers: Arc::new(vltava_raft::peers::Links::new(links(), links(), links())),
+        peers: Arc::new(vltava_raft::peers::Links::new(new_pool(), new_pool(), new_pool())),
         backup: parts.logs.files().is_disk().then_some(backup),
         seed: seed(),
         clock: parts.clock.clone(),

@@ -53,7 +53,8 @@ impl SharePositions {
         let mut earlier = std::mem::take(&mut *cache);
         let mut groups = Vec::with_capacity(surveyed.len());
         for surveyed in surveyed {
-            // Other groups have no share positions. `None` means that the positions are unknown.
+            // A group of another type gets an empty list. A share group whose positions are unknown
+            // gets `None`.
             let shared = if !is_share_group(&surveyed) {
                 Some(Vec::new())
             } else if let Some((positions, read_at)) = earlier.remove(&surveyed.group_id)
