@@ -102,9 +102,9 @@ impl MetadataCopy {
             loader = Loader::new(image);
         }
 
-        // The lineage tells which leader wrote which offsets. `promised` is the committed offset
-        // that the node has noted beside its log.
-        let Ledger { mut lineage, promised, .. } = Ledger::read(files, dir, latest)?;
+        // The lineage tells which leader wrote which offsets. The node has also noted beside its
+        // log how far that log was committed.
+        let Ledger { mut lineage, noted_commit, .. } = Ledger::read(files, dir, latest)?;
         let segments = segments(files, dir)?;
         let intact = IntactBatches::read(files, &segments, latest.offset)?;
         for decoded in batch::decode(&intact.contiguous) {
@@ -121,7 +121,7 @@ impl MetadataCopy {
         // Intact batches after a gap prove that records are lost. So does a committed offset or a
         // segment that lies beyond the replayed end.
         let last_base = segments.last().map(|(base, _)| *base);
-        let proven_end = promised.max(last_base.unwrap_or(0));
+        let proven_end = noted_commit.max(last_base.unwrap_or(0));
         if !intact.separated.is_empty() || proven_end > end.offset {
             let why = format!("records are damaged or missing at offset {}", end.offset);
             return Err(Error::Corrupt(why));

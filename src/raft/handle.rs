@@ -359,8 +359,12 @@ impl Quorum {
         // A leader's election state holds no vote, but it has voted for itself.
         let state = machine.election_state();
         let me = machine.me().id;
-        let voted = state.voted.map(|candidate| candidate.id);
-        self.metrics().set_vote(voted.or(state.leader_id.filter(|id| *id == me)).unwrap_or(NONE));
+        let vote = match state.voted {
+            Some(candidate) => candidate.id,
+            None if state.leader_id == Some(me) => me,
+            None => NONE,
+        };
+        self.metrics().set_vote(vote);
     }
 
     /// The metrics of this node's part in the quorum.
@@ -472,16 +476,15 @@ impl Quorum {
         let position = query.position.offset;
         let is_voter = query.replica.is_some_and(|replica| self.voters().contains(replica));
 
-        // The fetch also ends early when the high watermark passes `committed`, so that the fetcher
-        // soon learns that records that it already has are committed. `committed` is the high
-        // watermark that the fetcher knows, but at most the end of its log. If it does not send its
-        // high watermark, assume the one in this response. A new leader reports none until it has
-        // passed the start of its epoch, so nothing before that start is worth waking for.
-        let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
+        // A fetcher that does not send its high watermark is assumed to know the one in `answer`.
         let known_high_watermark = query.high_watermark.min(answer.high_watermark);
-        let committed = position.min(known_high_watermark).max(epoch_start);
+        // The wait also ends when more is committed than the fetcher knows, so that it soon learns
+        // of the commit of records that it already has. A new leader reports no high watermark
+        // until that has passed the start of its epoch, so an earlier commit is no reason to wake.
+        let epoch_start = self.0.epoch_start.load(Ordering::Acquire);
+        let wake_above = position.min(known_high_watermark).max(epoch_start);
 
-        let progress = wait_for_progress(&view, committed, is_voter.then_some(position));
+        let progress = wait_for_progress(&view, wake_above, is_voter.then_some(position));
         let has_timed_out = tokio::time::timeout(time_limit, progress).await.is_err();
         // If nothing has happened, the empty answer stands. Otherwise read again.
         if has_timed_out && leader_before == self.leader_and_epoch() {

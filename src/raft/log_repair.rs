@@ -86,8 +86,8 @@ pub(super) fn repair(
     let Some(damage) = find_damage(files, &segments)? else { return Ok(None) };
 
     let latest = snapshot::list(files, dir)?.pop();
-    let covered = latest.map_or(0, |id| id.offset);
-    let intact = IntactBatches::read(files, &segments, covered)?;
+    let snapshot_end = latest.map_or(0, |id| id.offset);
+    let intact = IntactBatches::read(files, &segments, snapshot_end)?;
     let lost = intact.lost();
     let segment = dir.join(names::file(damage.segment, names::LOG));
     // No other node could give a sole voter its lost records back, so leave the files to the
@@ -100,9 +100,9 @@ pub(super) fn repair(
 
     tracing::warn!(segment = %segment.display(), offset = damage.offset, position = damage.position,
         "the metadata log is damaged at this position");
-    if damage.offset < covered {
+    if damage.offset < snapshot_end {
         // The snapshot replaces the damaged records, so the batches after it can stay.
-        restart_log_at(files, dir, &segments, covered, &intact.contiguous)?;
+        restart_log_at(files, dir, &segments, snapshot_end, &intact.contiguous)?;
     } else {
         truncate_at_damage(files, dir, &segments, &damage)?;
     }
@@ -237,16 +237,15 @@ impl IntactBatches {
                 let header = *batch.header();
                 let continues_previous = header.base_offset == previous_end;
                 previous_end = header.next_offset();
-                if let Some((header, bytes)) = unconfirmed.take()
-                    && continues_previous
-                {
-                    intact.add(&header, &bytes, &mut expected);
-                }
-                if continues_previous {
-                    intact.add(&header, batch.bytes(), &mut expected);
-                } else {
+                if !continues_previous {
                     unconfirmed = Some((header, batch.bytes().to_vec()));
+                    return;
                 }
+
+                if let Some((previous_header, previous_bytes)) = unconfirmed.take() {
+                    intact.add(&previous_header, &previous_bytes, &mut expected);
+                }
+                intact.add(&header, batch.bytes(), &mut expected);
             };
 
             copy::open(files, path)

@@ -25,6 +25,7 @@ pub(super) fn repair(
 ) -> Result<Option<SnapshotId>, Error> {
     let latest = snapshot::list(files, dir)?.pop();
     let Some(id) = latest.filter(|id| *id != SnapshotId::BOOTSTRAP) else { return Ok(None) };
+
     // Decode the whole snapshot only to check it, and discard its records.
     let read = snapshot::read(files, dir, id);
     let Err(error) = read.and_then(|bytes| snapshot::decode(&bytes, |_| Ok(()))) else {

@@ -56,11 +56,11 @@ pub(super) struct Subscriber {
     /// The generation of the subscription with this name.
     pub(super) incarnation: u64,
     /// The next offset to deliver; none before a state was loaded.
-    next: Option<Offset>,
+    next_offset: Option<Offset>,
     /// The batches that were read from the log and not yet delivered.
     queue: VecDeque<Arc<CommittedBatch>>,
     /// The leader that the subscriber last heard of.
-    leader: Option<LeaderAndEpoch>,
+    delivered_leader: Option<LeaderAndEpoch>,
     /// The id of the voter change for which `VotersDue` was last delivered.
     delivered_change: Option<u64>,
     /// Whether `RemovedFromVoters` was delivered.
@@ -73,9 +73,9 @@ impl Subscriber {
         Self {
             port,
             incarnation,
-            next: None,
+            next_offset: None,
             queue: VecDeque::new(),
-            leader: None,
+            delivered_leader: None,
             delivered_change: None,
             is_removal_delivered: false,
         }
@@ -83,8 +83,8 @@ impl Subscriber {
 
     /// Starts over from a loaded image.
     pub(super) fn restart(&mut self) {
-        self.next = None;
-        self.leader = None;
+        self.next_offset = None;
+        self.delivered_leader = None;
         self.delivered_change = None;
         self.is_removal_delivered = false;
         self.queue.clear();
@@ -92,7 +92,7 @@ impl Subscriber {
 
     /// The first offset that the subscriber has not received; none before an image was loaded.
     pub(super) const fn next(&self) -> Option<Offset> {
-        self.next
+        self.next_offset
     }
 
     /// Returns whether the subscriber has taken `event`. If it is down, its position is reset.
@@ -108,9 +108,7 @@ impl Subscriber {
     }
 
     /// Delivers all outstanding events, as far as the subscriber's mailbox has room. Returns
-    /// `Again` if the mailbox was full. `self.leader` is the leader that the subscriber was last
-    /// told of, and `self.next` the next offset that it needs, or `None` if it needs an image
-    /// first.
+    /// `Again` if the mailbox was full.
     ///
     /// Errors: those of `source`.
     pub(super) fn deliver_events(
@@ -119,30 +117,31 @@ impl Subscriber {
     ) -> Result<DeliveryOutcome, Error> {
         // Tell of another node's leadership at once. This node's own must wait for the log, below.
         let (leader, me) = source.leader();
-        if leader.leader_id != Some(me) && self.leader != Some(leader) {
+        if leader.leader_id != Some(me) && self.delivered_leader != Some(leader) {
             if !self.send(QuorumEvent::Following(leader.leader_id)) {
                 return Ok(DeliveryOutcome::Again);
             }
-            self.leader = Some(leader);
+            self.delivered_leader = Some(leader);
         }
 
         let Some(high_watermark) = source.high_watermark() else { return Ok(DeliveryOutcome::All) };
 
         // A subscriber whose next records were deleted starts over from an image.
-        if self.next.is_some_and(|next| next < source.start()) {
+        if self.next_offset.is_some_and(|next| next < source.start()) {
             self.restart();
         }
-        if self.next.is_none() {
+        let needs_image = self.next_offset.is_none();
+        if needs_image {
             let (image, log_bytes) = source.load()?;
             let next = image.provenance.snapshot_offset();
             if !self.send(QuorumEvent::Loaded { image, log_bytes }) {
                 return Ok(DeliveryOutcome::Again);
             }
-            self.next = Some(next);
+            self.next_offset = Some(next);
         }
 
         // Deliver the committed batches. `queue` has those that were read, but not yet delivered.
-        while let Some(next) = self.next.filter(|next| *next < high_watermark) {
+        while let Some(next) = self.next_offset.filter(|next| *next < high_watermark) {
             if self.queue.front().is_none_or(|batch| batch.first > next) {
                 self.queue = source.read(next)?.into();
             }
@@ -157,25 +156,26 @@ impl Subscriber {
                 return Ok(DeliveryOutcome::Again);
             }
             self.queue.pop_front();
-            self.next = Some(next.max(last + 1));
+            self.next_offset = Some(next.max(last + 1));
         }
 
         // Send `Leading` only when the whole log is committed: a failed controller may have left uncommitted records,
         // and its successor cannot write before they are committed.
         let is_leader = leader.leader_id == Some(me);
-        let has_whole_log = self.next == Some(high_watermark) && source.end() == high_watermark;
-        if is_leader && has_whole_log && self.leader != Some(leader) {
+        let has_whole_log =
+            self.next_offset == Some(high_watermark) && source.end() == high_watermark;
+        if is_leader && has_whole_log && self.delivered_leader != Some(leader) {
             if !self.send(QuorumEvent::Leading(leader.epoch, high_watermark)) {
                 return Ok(DeliveryOutcome::Again);
             }
-            self.leader = Some(leader);
+            self.delivered_leader = Some(leader);
             self.delivered_change = None;
             self.is_removal_delivered = false;
         }
 
         // After `Leading`, the subscriber is the active controller. Pass on the quorum's requests
         // to it: to write changed voters, or to resign because this node is no voter any more.
-        if is_leader && self.leader == Some(leader) {
+        if is_leader && self.delivered_leader == Some(leader) {
             let (due_change, is_removed) = source.requested();
             return Ok(self.deliver_requests(due_change, is_removed));
         }

@@ -183,7 +183,10 @@ impl QuorumActor {
                 .map(|code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError));
             tracing::info!(
                 report = report_name,
-                answer = code.as_ref().map_or_else(ToString::to_string, ToString::to_string),
+                answer = match &code {
+                    Ok(code) => code.to_string(),
+                    Err(error) => error.to_string(),
+                },
                 "sent this node's voter report to the leader of the metadata quorum"
             );
 

@@ -124,7 +124,7 @@ pub struct QuorumActor {
     /// The time and the timer of the next tick.
     wake: Option<(Millis, SpawnHandle)>,
     /// The election state that a full disk has refused, and the timer that repeats its write.
-    pub(super) state_due: Option<(ElectionState, SpawnHandle)>,
+    pub(super) unwritten_state: Option<(ElectionState, SpawnHandle)>,
     /// Whether a snapshot is being written on the blocking pool.
     pub(super) snapshotting: bool,
     /// The number of voters that have not yet acknowledged this node's resignation.
@@ -153,7 +153,7 @@ impl QuorumActor {
             syncing: false,
             is_delivery_scheduled: false,
             wake: None,
-            state_due: None,
+            unwritten_state: None,
             snapshotting: false,
             unacknowledged_resignations: 0,
             is_stopping: false,
@@ -179,7 +179,7 @@ impl QuorumActor {
     /// their contents.
     fn open(&mut self) -> Result<(), Error> {
         // The end of the committed records that damage has destroyed; offset 0 if there are none.
-        let lost = self.repair_files()?;
+        let lost_end = self.repair_files()?;
         let spec = &self.spec;
         let now = spec.clock.now();
         let (mut store, opened) = Store::open(
@@ -203,7 +203,7 @@ impl QuorumActor {
 
         // A sole voter that has lost nothing becomes leader without fetching, and can skip this
         // sync.
-        let leads_at_once = voters.is_only(spec.me) && lost.offset == 0;
+        let leads_at_once = voters.is_only(spec.me) && lost_end.offset == 0;
         if !leads_at_once {
             // Sync the log as it was found. A voter's fetch position promises the leader that the
             // log before it is on disk. Also, this node treats only synced records as committed, so
@@ -230,7 +230,7 @@ impl QuorumActor {
         let monotonic = spec.clock.monotonic();
         let random = Random::new(spec.seed ^ now.cast_unsigned());
         let machine =
-            Machine::new(settings, history, state, shape, random, monotonic).with_lost(lost);
+            Machine::new(settings, history, state, shape, random, monotonic).with_lost(lost_end);
         self.core = Some(Core::new(machine, store, state));
         Ok(())
     }

@@ -84,8 +84,8 @@ impl QuorumActor {
         ctx: &mut Context<Self>,
     ) -> Result<(), Error> {
         // This state replaces one whose write still waits for a retry.
-        if let Some((_, earlier)) = self.state_due.take() {
-            ctx.cancel_future(earlier);
+        if let Some((_, retry_timer)) = self.unwritten_state.take() {
+            ctx.cancel_future(retry_timer);
         }
         let Some(core) = self.core.as_mut() else { return Ok(()) };
 
@@ -108,13 +108,13 @@ impl QuorumActor {
                 tracing::warn!(%error, "cannot write the election state: out of disk space, file descriptors or memory; retrying");
                 let retry = ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
                     // Actix may still run a cancelled timer, and an old state must not replace a vote.
-                    if actor.state_due.take_if(|(due, _)| *due == state).is_some()
-                        && let Err(error) = actor.write_state(state, ctx)
-                    {
+                    let is_still_due =
+                        actor.unwritten_state.take_if(|(due, _)| *due == state).is_some();
+                    if is_still_due && let Err(error) = actor.write_state(state, ctx) {
                         actor.fail(&error, ctx);
                     }
                 });
-                self.state_due = Some((state, retry));
+                self.unwritten_state = Some((state, retry));
                 Ok(())
             }
             Err(error) if error.is_shortage() && !machine.voters().is_only(machine.me()) => {

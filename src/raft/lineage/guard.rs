@@ -178,12 +178,13 @@ impl Quorum {
         let theirs = Lineage::from_tags(tags);
         // This node cannot take part if it keeps out of elections, as a displaced node does, or one
         // that a recovery has left behind. Nor can it compare lineages before it has read its own.
-        if self.abstains() || (ours.is_none() && theirs.is_some()) {
+        let cannot_compare = ours.is_none() && theirs.is_some();
+        if self.abstains() || cannot_compare {
             return Err(ErrorCode::BrokerNotAvailable);
         }
 
-        // `stranger` is the fetcher that this node reports as a problem. A fetcher is noted there
-        // while it says that it has an objection, and is taken out again once it no longer does.
+        // This node reports a fetcher as a stranger for as long as that fetcher says that it has an
+        // objection.
         if let Some(id) = fetcher
             && tags.get(tag::OBJECTION).is_some()
         {
@@ -295,7 +296,8 @@ impl QuorumActor {
             .iter()
             .flat_map(|voter| &voter.endpoints)
             .any(|endpoint| configured.contains(&(endpoint.host.clone(), endpoint.port)));
-        if names_stored_voter || configured.is_empty() || voters.is_empty() || voters.is_only(me) {
+        let has_other_voters = !voters.is_empty() && !voters.is_only(me);
+        if names_stored_voter || configured.is_empty() || !has_other_voters {
             return None;
         }
 
@@ -390,12 +392,12 @@ impl QuorumActor {
             )));
         }
 
-        // No leader of this history would make the node give up committed records. `retained` is
+        // No leader of this history would make the node give up committed records. `cut_offset` is
         // the offset at which the response would cut or replace the log, if it does so at all.
-        let retained = core.machine.retained_offset(fetched)?;
+        let cut_offset = core.machine.retained_offset(fetched)?;
         let high_watermark = core.machine.high_watermark().unwrap_or(0);
         let committed = high_watermark.max(core.store.ledger().lineage.committed);
-        if retained < committed { Some(differs_at(retained)) } else { None }
+        if cut_offset < committed { Some(differs_at(cut_offset)) } else { None }
     }
 
     /// Notes a response that has passed the checks. It ends a displacement, unless the controller

@@ -95,7 +95,7 @@ pub(crate) struct Ledger {
     pub(crate) lineage: Lineage,
     pub(crate) stored: Stored,
     /// The offset in `quorum-committed` when it was read. A damaged log may end before it.
-    pub(crate) promised: Offset,
+    pub(crate) noted_commit: Offset,
     /// The end offsets of the batches that change something, and are not known to be committed. An
     /// idle quorum writes only no-ops and changes of leader; a leader without those has lost
     /// nothing.
@@ -112,18 +112,18 @@ impl Ledger {
     /// Reads the lineage of the log in `dir`, whose latest snapshot is `latest`, by combining the
     /// log's batches with both files. Changes no file.
     pub(crate) fn read(files: &dyn Files, dir: &Path, latest: SnapshotId) -> Result<Self, Error> {
-        // `promised` is the committed offset in the file. `epoch` and `mark` identify the span of
-        // the record before it.
+        // The file notes a committed offset. `epoch` and `mark` identify the span of the record
+        // before that offset.
         let committed: Option<Committed> = read_file(files, &dir.join(COMMITTED))?;
-        let (promised, epoch, mark) = committed.unwrap_or_default();
-        let mut ledger = Self { promised, ..Self::default() };
+        let (noted_commit, epoch, mark) = committed.unwrap_or_default();
+        let mut ledger = Self { noted_commit, ..Self::default() };
 
         // Scan the log, to build its spans. `append` also lists in `changes` the batches that
-        // change metadata and wait for their commit. Those up to `promised` or the snapshot do not
-        // wait.
+        // change metadata and wait for their commit. A batch before the noted offset, or within the
+        // snapshot, is committed already.
         scan(files, dir, |batch| {
             ledger.append(batch);
-            if batch.header().next_offset() <= promised.max(latest.offset) {
+            if batch.header().next_offset() <= noted_commit.max(latest.offset) {
                 ledger.changes.clear();
             }
         })?;
@@ -148,10 +148,11 @@ impl Ledger {
         }
 
         // `quorum-committed` counts only if the log still has the record that it describes.
-        let has_promised_record = lineage.before(promised).is_some_and(|span| {
-            span.epoch == epoch && span.mark.zip(mark).is_none_or(|(a, b)| a == b)
+        let has_noted_record = lineage.before(noted_commit).is_some_and(|span| {
+            span.epoch == epoch
+                && span.mark.zip(mark).is_none_or(|(in_log, in_file)| in_log == in_file)
         });
-        lineage.committed = latest.offset.max(if has_promised_record { promised } else { 0 });
+        lineage.committed = latest.offset.max(if has_noted_record { noted_commit } else { 0 });
         Ok(Self { lineage, ..ledger })
     }
 

@@ -228,7 +228,7 @@ fn unsupported(what: &str, level: i16) -> ApiError {
 impl Machine {
     /// Handles the lowest and highest `kraft.version` that the new voter supports, or its failure
     /// to answer. If it supports the cluster's level, it may catch up; otherwise the change is
-    /// refused. An answer for another change than the pending one, `ticket`, is ignored.
+    /// refused. The answer is ignored unless `ticket` is that of the pending change.
     pub(crate) fn versions_known(
         &mut self,
         ticket: u64,

@@ -123,8 +123,8 @@ impl Machine {
         }
 
         // Normally both nodes must be voters. But the candidate or this node may have become one by
-        // a record that this log lacks. That is possible if the voters are kept in the log, or if
-        // this node knows no voters at all. It allows for that only while it hears no leader.
+        // a record that this log lacks, if the voters are kept in the log or are not known at all.
+        // This node allows for such a new voter only while it hears no leader.
         let voters = self.voters();
         let are_both_voters = voters.contains(candidate) && voters.contains(me);
         let voters_may_be_in_log = self.history.kraft_version() > 0 || voters.is_empty();
@@ -462,7 +462,7 @@ impl Machine {
         let epoch = candidate.epoch;
         // Reserve the offsets of the epoch's first records. They include the voters if these are
         // not in the log yet, or if this node's endpoints have changed.
-        let (first, writes_voters) = self.begin_log(epoch);
+        let (first, writes_voters) = self.reserve_first_records(epoch);
 
         let others = self.other_voters();
         let mut leader = candidate.to_leader(first);
@@ -495,7 +495,7 @@ impl Machine {
 
     /// Appends the epoch's first records. Returns their offset, and whether they include `kraft.version` and the
     /// voters: they do if the voters are not in the log yet, or if this voter's endpoints have changed.
-    fn begin_log(&mut self, epoch: LeaderEpoch) -> (Offset, bool) {
+    fn reserve_first_records(&mut self, epoch: LeaderEpoch) -> (Offset, bool) {
         let voter = self.settings.voter();
         let level = self.history.kraft_version();
         let is_outdated = self.voters().is_outdated_by(&voter, self.settings.is_host_guessed);

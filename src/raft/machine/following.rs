@@ -145,13 +145,14 @@ impl Machine {
             follower.retries = 0;
         }
 
-        if let Some(diverging) = fetched.diverging
-            && fetched.snapshot.is_none()
-        {
-            return self.diverged(diverging, now);
-        }
-        if !fetched.batches.is_empty() && fetched.snapshot.is_none() {
-            return self.append(fetched, end, now);
+        // A snapshot replaces the log, so a divergence or records beside it do not matter.
+        if fetched.snapshot.is_none() {
+            if let Some(diverging) = fetched.diverging {
+                return self.diverged(diverging, now);
+            }
+            if !fetched.batches.is_empty() {
+                return self.append(fetched, end, now);
+            }
         }
         let mut effects = self.follow_high_watermark();
         effects.extend(self.next_fetch_effects());
@@ -197,12 +198,12 @@ impl Machine {
     /// fetches again: the response may belong to an older request.
     fn append(&mut self, fetched: &Fetched, end: Offset, now: Millis) -> Vec<Effect> {
         // Check all batches first, so that a bad response changes nothing.
-        let mut next = end;
+        let mut next_offset = end;
         let mut latest = self.shape.last_epoch();
         for &(epoch, first, last) in &fetched.batches {
-            if first != next || last < first || last == Offset::MAX {
+            if first != next_offset || last < first || last == Offset::MAX {
                 tracing::error!(
-                    expected = next,
+                    expected = next_offset,
                     first,
                     "the leader's response does not start at the end of the local log"
                 );
@@ -213,7 +214,7 @@ impl Machine {
                 tracing::error!(epoch, latest, "the leader's response has an impossible epoch");
                 return self.back_off(now);
             }
-            next = last + 1;
+            next_offset = last + 1;
             latest = epoch;
         }
 

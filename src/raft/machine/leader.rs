@@ -198,9 +198,9 @@ impl Leader {
         now: Millis,
         settings: &Settings,
     ) {
-        // Forget observers that have long been silent. A voter that is down stays listed, so that
-        // an operator sees since when. But an old entry with the id of this fetcher is dropped: it
-        // belongs to a directory that the fetcher no longer has.
+        // Forget the replicas that have long been silent, except voters: an operator should see
+        // since when a voter is down. But a silent voter with the id of this fetcher is forgotten
+        // too, because its entry belongs to a directory that the fetcher no longer has.
         self.replicas.retain(|key, progress| {
             let is_recent = now - progress.last_fetch_ms <= OBSERVER_SESSION_MS;
             is_recent || (key.id != replica.id && voters.contains(*key))

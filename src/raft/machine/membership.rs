@@ -109,8 +109,8 @@ impl Machine {
     /// - `Former` while the voters have this node's id with another disk.
     /// - `Vacant` when that entry has been removed, so that the node may take its place.
     ///
-    /// Only with `controller.quorum.auto.format.enable`. Does nothing until the node has caught up,
-    /// because old records say nothing about the present.
+    /// Does nothing without `controller.quorum.auto.format.enable`, nor until the node has caught
+    /// up, because old records say nothing about the present.
     pub(crate) fn update_seat(&mut self, now: Millis) {
         let is_current = matches!(self.role, Role::Leader(_))
             || (self.role.known_leader().is_some() && self.has_caught_up());

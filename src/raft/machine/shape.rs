@@ -70,7 +70,7 @@ impl Shape {
         );
 
         let mut pairs = self.epochs.iter().zip(self.epochs.iter().skip(1));
-        let ascend = pairs.all(|((epoch, start), (next_epoch, next_start))| {
+        let are_ascending = pairs.all(|((epoch, start), (next_epoch, next_start))| {
             epoch < next_epoch && start <= next_start
         });
         debug_assert!(
@@ -81,7 +81,7 @@ impl Shape {
             self.snapshots.is_none_or(|(oldest, latest)| oldest <= latest),
             "the oldest snapshot is newer than the latest"
         );
-        debug_assert!(ascend, "the epochs are not in ascending order: {:?}", self.epochs);
+        debug_assert!(are_ascending, "the epochs are not in ascending order: {:?}", self.epochs);
     }
 
     /// The epoch of the last record, or of the snapshot in its place; 0 for a log that never held any.

@@ -31,8 +31,12 @@ impl Machine {
         let epoch = named.epoch;
         let role = match other_leader {
             Some(leader_id) => self.follower(epoch, leader_id, now),
-            // If this node is named as leader of an epoch that it has forgotten, assume that it voted for itself.
-            None => self.unattached(epoch, named.leader_id.is_some().then_some(me), now),
+            None => {
+                // If this node is named as the leader of an epoch that it has forgotten, assume
+                // that it has voted for itself.
+                let voted = (named.leader_id == Some(me.id)).then_some(me);
+                self.unattached(epoch, voted, now)
+            }
         };
         let mut effects = self.enter_role(role);
         effects.extend(self.fetch_now());
@@ -84,9 +88,9 @@ impl Machine {
             // voters.
             cleanup.extend(leader.waiting.drain(..).map(refuse));
             cleanup.extend(abandon(leader.change.take()));
-            let kept = self.shape.synced.max(leader.epoch_start);
-            if kept < self.shape.end {
-                self.shape.truncate(kept);
+            let kept_end = self.shape.synced.max(leader.epoch_start);
+            if kept_end < self.shape.end {
+                self.shape.truncate(kept_end);
                 self.history.truncate(self.shape.end);
                 cleanup.push(Effect::Truncate(self.shape.end));
             }
@@ -100,8 +104,9 @@ impl Machine {
         // Write the state for a new epoch, vote or leader. Merely losing sight of the leader needs
         // no write.
         let is_new_leader = state.leader_id.is_some() && state.leader_id != old_state.leader_id;
+        let is_new_epoch_or_vote = (state.epoch, state.voted) != (old_state.epoch, old_state.voted);
         let mut effects = Vec::new();
-        if (state.epoch, state.voted) != (old_state.epoch, old_state.voted) || is_new_leader {
+        if is_new_epoch_or_vote || is_new_leader {
             effects.push(Effect::WriteState(state));
         }
         effects.extend(cleanup);

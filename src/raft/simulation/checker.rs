@@ -37,9 +37,9 @@ pub(super) struct Node {
     pub(super) start: Offset,
     pub(super) synced: Offset,
     /// How often the log was truncated. A sync that began before a truncation is ignored.
-    pub(super) cuts: u64,
+    pub(super) truncations: u64,
     /// The number of the fetch whose response is expected.
-    pub(super) fetch: u64,
+    pub(super) fetch_id: u64,
     /// The records of the response that is being handled.
     pub(super) fetched: Vec<Entry>,
     /// When the node's state machine is woken next.
@@ -50,7 +50,7 @@ pub(super) fn len(entries: &[Entry]) -> Offset {
     Offset::try_from(entries.len()).expect("the log's length fits an offset")
 }
 
-pub(super) fn at(offset: Offset) -> usize {
+pub(super) fn to_index(offset: Offset) -> usize {
     usize::try_from(offset).expect("a log offset is not negative")
 }
 
@@ -74,10 +74,11 @@ impl Node {
     pub(super) fn shape(&self) -> Shape {
         let mut shape = Shape::default();
         if self.start > 0 {
-            let snapshot = OffsetAndEpoch::new(self.start, self.log[at(self.start) - 1].epoch);
+            let snapshot =
+                OffsetAndEpoch::new(self.start, self.log[to_index(self.start) - 1].epoch);
             shape.restart_at(snapshot);
         }
-        for entry in &self.log[at(self.start)..] {
+        for entry in &self.log[to_index(self.start)..] {
             shape.append(entry.epoch, 1);
         }
         shape.synced = shape.end;
@@ -92,9 +93,9 @@ impl Node {
             history.restart_at(0, &[Control::KraftVersion(1), voters]);
         }
         if self.start > 0 {
-            history.restart_at(self.start, &summary(&self.log[..at(self.start)]));
+            history.restart_at(self.start, &summary(&self.log[..to_index(self.start)]));
         }
-        for (offset, control) in control(&self.log[at(self.start)..], self.start) {
+        for (offset, control) in control(&self.log[to_index(self.start)..], self.start) {
             history.add(offset, &control);
         }
         history
@@ -121,7 +122,7 @@ impl Node {
             Ok(Compared::Diverging(end)) => fetched.diverging = Some(end),
             Ok(Compared::Snapshot(snapshot)) => fetched.snapshot = Some(snapshot),
             Ok(Compared::Same) => {
-                entries = self.log[at(offset)..].iter().take(5).cloned().collect();
+                entries = self.log[to_index(offset)..].iter().take(5).cloned().collect();
                 let batch = |(entry, offset): (&Entry, Offset)| (entry.epoch, offset, offset);
                 fetched.batches = entries.iter().zip(offset..).map(batch).collect();
                 fetched.control = control(&entries, offset);
@@ -138,7 +139,7 @@ pub(super) struct Checker {
     votes: BTreeMap<(NodeId, u8, LeaderEpoch), NodeId>,
     pub(super) committed: Vec<Entry>,
     /// The latest epoch in which a leader has committed.
-    latest: LeaderEpoch,
+    latest_commit_epoch: LeaderEpoch,
 }
 
 impl Checker {
@@ -164,21 +165,21 @@ impl Checker {
     pub(super) fn commit(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId, end: Offset) {
         let node = &nodes[&id];
         // `self.committed` has the records that any leader has committed so far. `known` is how
-        // many of the records before `end` are among them. `at` turns an offset into an index.
-        let known = self.committed.len().min(at(end));
+        // many of the records before `end` are among them.
+        let known = self.committed.len().min(to_index(end));
         // Only the last few records are compared, to keep the simulation fast.
         let recent = known.saturating_sub(20)..known;
         assert_eq!(node.log[recent.clone()], self.committed[recent], "a committed record changed");
         assert!(node.synced >= end, "node {id} has committed more than its disk holds");
         let Some(machine) = &node.machine else { return };
         let Role::Leader(leader) = machine.role() else {
-            assert!(self.committed.len() >= at(end), "a follower commits before its leader");
+            assert!(self.committed.len() >= to_index(end), "a follower commits before its leader");
             return;
         };
         // A deposed leader may report an older high watermark.
-        if leader.epoch >= self.latest {
-            assert!(at(end) >= self.committed.len(), "the high watermark falls");
-            self.latest = leader.epoch;
+        if leader.epoch >= self.latest_commit_epoch {
+            assert!(to_index(end) >= self.committed.len(), "the high watermark falls");
+            self.latest_commit_epoch = leader.epoch;
         }
 
         // A voter counts if it still has the disk with which it was added, and has synced the
@@ -187,7 +188,7 @@ impl Checker {
             let other = &nodes[&voter.id];
             *voter == key(voter.id, other.directory)
                 && other.synced >= end
-                && other.log[known..at(end)] == node.log[known..at(end)]
+                && other.log[known..to_index(end)] == node.log[known..to_index(end)]
         };
         let voters = machine.voters();
         let holders = voters.iter().filter(|voter| has_records(&voter.key)).count();
@@ -195,6 +196,6 @@ impl Checker {
             holders > voters.len() / 2,
             "committed up to {end}, but only {holders} disks of the voters {voters} have it"
         );
-        self.committed.extend_from_slice(&node.log[known..at(end)]);
+        self.committed.extend_from_slice(&node.log[known..to_index(end)]);
     }
 }

@@ -1,7 +1,7 @@
 //! The faults in the simulation of the metadata quorum, a test that runs Raft state machines over a
 //! simulated network.
 
-use super::checker::{Node, at, len};
+use super::checker::{Node, len, to_index};
 use super::{Happening, World};
 use crate::machine::Machine;
 use crate::machine::role::Role;
@@ -17,10 +17,10 @@ impl World {
             return;
         }
         let unsynced = len(&node.log) - node.synced;
-        let lost = Millis::try_from(self.random.below(at(unsynced) + 1)).expect("small");
-        node.log.truncate(at(len(&node.log) - lost));
-        node.cuts += 1;
-        node.fetch += 1;
+        let lost = Millis::try_from(self.random.below(to_index(unsynced) + 1)).expect("small");
+        node.log.truncate(to_index(len(&node.log) - lost));
+        node.truncations += 1;
+        node.fetch_id += 1;
         node.wake = None;
         self.later(10, 5_000, Happening::Restart(id));
     }
@@ -41,7 +41,9 @@ impl World {
                     matches!(node.machine.as_ref().map(Machine::role), Some(Role::Leader(_)))
                 };
                 let leader = self.nodes.iter().find(|(_, node)| leads(node)).map(|(id, _)| *id);
-                leader.into_iter().for_each(|id| self.crash(id));
+                if let Some(leader) = leader {
+                    self.crash(leader);
+                }
             }
             4..=5 => {
                 // One link is cut, in one direction.
@@ -64,7 +66,7 @@ impl World {
         let committed = node.high_watermark();
         if committed > node.start {
             node.start = committed;
-            let snapshot = OffsetAndEpoch::new(committed, node.log[at(committed) - 1].epoch);
+            let snapshot = OffsetAndEpoch::new(committed, node.log[to_index(committed) - 1].epoch);
             self.step(id, Event::SnapshotWritten(snapshot));
             self.step(id, Event::Cleaned { start: committed, oldest: snapshot });
         }

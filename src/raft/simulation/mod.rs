@@ -10,7 +10,7 @@ mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checker::{Checker, Entry, Node, at, key, len, summary};
+use checker::{Checker, Entry, Node, key, len, summary, to_index};
 
 use crate::control::Control;
 use crate::machine::role::Role;
@@ -62,7 +62,7 @@ enum Happening {
     Synced {
         node: NodeId,
         end: Offset,
-        cuts: u64,
+        truncations: u64,
     },
     Restart(NodeId),
     Fault,
@@ -173,11 +173,11 @@ impl World {
                     self.step(id, Event::Tick);
                 }
             }
-            Happening::Synced { node, end, cuts } => {
+            Happening::Synced { node, end, truncations } => {
                 let disk = self.nodes.get_mut(&node).expect("a node");
                 // A sync that began before a crash or a truncation says nothing about the present
-                // log. `cuts` counts those, so it must be the same as at the start of the sync.
-                if disk.machine.is_some() && disk.cuts == cuts {
+                // log. `truncations` counts both, so it must not have changed since the sync began.
+                if disk.machine.is_some() && disk.truncations == truncations {
                     disk.synced = disk.synced.max(end);
                     let end = disk.synced;
                     self.step(node, Event::Synced { end });
@@ -292,15 +292,18 @@ impl World {
                 self.sync(id);
             }
             Effect::Truncate(to) => {
-                node.log.truncate(at(to));
+                node.log.truncate(to_index(to));
                 node.synced = node.synced.min(to);
                 // Counting the truncation voids any sync that is under way.
-                node.cuts += 1;
+                node.truncations += 1;
                 self.sync(id);
             }
             Effect::Advance(end) => self.checker.commit(&self.nodes, id, end),
             Effect::Committed { last, .. } => {
-                assert!(at(last) < self.checker.committed.len(), "answered before the commit");
+                assert!(
+                    to_index(last) < self.checker.committed.len(),
+                    "answered before the commit"
+                );
             }
             Effect::Refuse { .. } | Effect::Publish(_) => {}
             Effect::Fetch { from, epoch, position } => {
@@ -378,8 +381,8 @@ impl World {
 
     fn next_fetch(&mut self, id: NodeId) -> u64 {
         let node = self.nodes.get_mut(&id).expect("a node");
-        node.fetch += 1;
-        node.fetch
+        node.fetch_id += 1;
+        node.fetch_id
     }
 
     fn ask(&mut self, from: NodeId, target: FetchTarget, request: Request) {
@@ -388,7 +391,7 @@ impl World {
             FetchTarget::Leader(id) => id,
             FetchTarget::Anyone => *self.random.choose(&others),
         };
-        let id = self.nodes[&from].fetch;
+        let id = self.nodes[&from].fetch_id;
         let reply = Reply::Failed { id, disconnected: false };
         let time = self.now + REQUEST_TIMEOUT_MS;
         self.at_time(time, Happening::Reply { from: to, to: from, reply });
@@ -398,9 +401,9 @@ impl World {
     fn sync(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
         let end = len(&node.log);
-        let cuts = node.cuts;
+        let truncations = node.truncations;
         if node.machine.is_some() && node.synced < end {
-            self.later(1, 20, Happening::Synced { node: id, end, cuts });
+            self.later(1, 20, Happening::Synced { node: id, end, truncations });
         }
     }
 
@@ -445,7 +448,7 @@ impl World {
                 // A node has one snapshot, which ends at its log's start. The simulation keeps the
                 // records before that, and sends them as the snapshot's contents.
                 if allowed.is_ok() && snapshot.offset == node.start {
-                    let entries = node.log[..at(snapshot.offset)].to_vec();
+                    let entries = node.log[..to_index(snapshot.offset)].to_vec();
                     Reply::Snapshot { id, snapshot, entries }
                 } else {
                     let code = allowed.err().unwrap_or(ErrorCode::SnapshotNotFound);
@@ -458,8 +461,8 @@ impl World {
     }
 
     /// Delivers the response of node `from` to node `to`. The response to a fetch counts only if
-    /// its `id` is that of the fetch under way, `node.fetch`. That number then advances, so a late
-    /// or repeated response is dropped.
+    /// its `id` is that of the fetch under way. The node's `fetch_id` then advances, so a late or
+    /// repeated response is dropped.
     fn reply(&mut self, from: NodeId, to: NodeId, reply: Reply) {
         let node = self.nodes.get_mut(&to).expect("a node");
         let event = match reply {
@@ -467,17 +470,17 @@ impl World {
                 Event::Voted { voter: from, epoch, pre_vote, vote }
             }
             Reply::Named(leader) => Event::LeaderNamed(leader),
-            Reply::Failed { id, disconnected } if id == node.fetch => {
-                node.fetch += 1;
+            Reply::Failed { id, disconnected } if id == node.fetch_id => {
+                node.fetch_id += 1;
                 Event::FetchFailed { disconnected }
             }
-            Reply::Fetched { id, fetched, entries } if id == node.fetch => {
-                node.fetch += 1;
+            Reply::Fetched { id, fetched, entries } if id == node.fetch_id => {
+                node.fetch_id += 1;
                 node.fetched = entries;
                 Event::Fetched(fetched)
             }
-            Reply::Snapshot { id, snapshot, entries } if id == node.fetch => {
-                node.fetch += 1;
+            Reply::Snapshot { id, snapshot, entries } if id == node.fetch_id => {
+                node.fetch_id += 1;
                 // Install the snapshot only if the machine still waits for it.
                 let known = node.machine.as_ref().and_then(|machine| machine.role().known_leader());
                 if known.is_none_or(|leader| leader.snapshot != Some(snapshot)) {
@@ -488,7 +491,7 @@ impl World {
                 // The control records that the snapshot carries: `kraft.version` and the voters.
                 let control = summary(&entries);
                 node.log = entries;
-                node.cuts += 1;
+                node.truncations += 1;
                 Event::SnapshotFetched(snapshot, control)
             }
             Reply::Failed { .. } | Reply::Fetched { .. } | Reply::Snapshot { .. } => return,
@@ -506,7 +509,7 @@ impl World {
         let committed = self.checker.committed.len();
         while self.now < end {
             self.run_until(self.now + 100);
-            let knows = |node: &Node| at(node.high_watermark()) > committed;
+            let knows = |node: &Node| to_index(node.high_watermark()) > committed;
             if self.nodes.values().all(knows) {
                 let all = &self.checker.committed[..committed];
                 let holds = |node: &Node| node.log.starts_with(all);

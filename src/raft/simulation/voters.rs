@@ -96,20 +96,25 @@ impl World {
             Control::Voters(voters) => Some(voters.clone()),
             _ => None,
         });
-        let Some(voters) = voters.filter(|voters| self.joins && voters.len() >= 3) else { return };
-        // Neither the committed voters nor the node's own list it with a disk that it has lost.
+        let Some(voters) = voters else { return };
+        if !self.joins || voters.len() < 3 {
+            return;
+        }
+
+        // Whether the node is listed only with its present disk, both among the committed voters
+        // and among the voters in its own log.
         let has_its_disk = |id: NodeId, node: &Node| {
             let lists_disk = |set: &VoterSet| {
                 set.get(id).is_none_or(|voter| voter.key == key(id, node.directory))
             };
             lists_disk(&voters) && lists_disk(node.history().voters())
         };
-        // The node knows the committed voters, and is not about to write others.
-        let agrees = |node: &Node| {
+        // Whether the node knows the committed voters, and is not about to write others.
+        let has_committed_voters = |node: &Node| {
             let requested = node.machine.as_ref().map(Machine::requested);
             **node.history().voters() == voters && requested.is_none_or(|(due, _)| due.is_none())
         };
-        if !self.nodes.values().all(agrees)
+        if !self.nodes.values().all(has_committed_voters)
             || !self.nodes.iter().all(|(id, node)| has_its_disk(*id, node))
         {
             return;
@@ -119,9 +124,9 @@ impl World {
         self.crash(id);
         let node = self.nodes.get_mut(&id).expect("a node");
         let directory = node.directory + 1;
-        let cuts = node.cuts + 1;
-        let fetch = node.fetch + 1;
-        *node = Node { directory, cuts, fetch, ..Node::default() };
+        let truncations = node.truncations + 1;
+        let fetch_id = node.fetch_id + 1;
+        *node = Node { directory, truncations, fetch_id, ..Node::default() };
     }
 
     /// Carries out an effect that concerns the voters.

@@ -113,8 +113,8 @@ impl Store {
         // An earlier process may have died between renaming a file and syncing its directory. Sync
         // the directories now, or this node could act on a vote or a snapshot that a power failure
         // would still take back.
-        for synced in [log_dir, &dir] {
-            files.fsync_dir(synced).map_err(Error::io(synced.display()))?;
+        for directory in [log_dir, &dir] {
+            files.fsync_dir(directory).map_err(Error::io(directory.display()))?;
         }
         // The log has the secrets of cluster mirrors, and the credentials of users.
         if let Err(error) = files.make_private(&dir) {
