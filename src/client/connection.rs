@@ -473,16 +473,20 @@ async fn read_frames(read: ReadHalf, waiting: Waiting, counter: TrafficCounter) 
     // With a `BufReader`, a small response takes one system call.
     let mut read = BufReader::new(read);
     // The last large response. Its buffer can be reused once the caller has dropped it.
-    let mut large = None::<Bytes>;
+    let mut last_large_frame = None::<Bytes>;
     loop {
         // Free that buffer if the connection stays idle.
-        if large.is_some() && timeout(LARGE_BUFFER_LIFETIME, read.fill_buf()).await.is_err() {
-            large = None;
+        if last_large_frame.is_some()
+            && timeout(LARGE_BUFFER_LIFETIME, read.fill_buf()).await.is_err()
+        {
+            last_large_frame = None;
         }
 
-        let spare = large.take().and_then(|large| large.try_into_mut().ok());
+        let spare = last_large_frame
+            .take()
+            .and_then(|last_large_frame| last_large_frame.try_into_mut().ok());
         let Ok(frame) = read_frame(&mut read, spare).await else { break };
-        large = LARGE_BYTES.contains(&frame.len()).then(|| frame.clone());
+        last_large_frame = LARGE_BYTES.contains(&frame.len()).then(|| frame.clone());
         counter.count(|traffic, address| traffic.response(address, frame.len() + LENGTH_BYTES));
 
         let Some(correlation_id) = frame.first_chunk::<4>().map(|id| i32::from_be_bytes(*id))

@@ -35,14 +35,20 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
     let (first, others) = brokers.split_at(brokers.len().min(1));
     for ids in [first, others] {
         for (_, response) in cluster.ask_each(ids, &request, ANSWER_MAX).await {
-            match response.map(|response| response.unknown_tags.get(tag::EVENTS).map(decode)) {
-                Ok(Some(Ok(answer))) => answers.push(answer),
-                Ok(Some(Err(why))) => {
+            let response = match response {
+                Ok(response) => response,
+                Err(error) => {
+                    failure = error;
+                    continue;
+                }
+            };
+            // A broker that keeps no history leaves the field out.
+            let Some(bytes) = response.unknown_tags.get(tag::EVENTS) else { continue };
+            match decode(bytes) {
+                Ok(answer) => answers.push(answer),
+                Err(why) => {
                     failure = ClientError::Protocol(format!("the history is unreadable: {why}"))
                 }
-                // This broker keeps no history.
-                Ok(None) => {}
-                Err(error) => failure = error,
             }
         }
 
@@ -54,10 +60,10 @@ pub async fn read(cluster: &mut Cluster, question: &Question) -> Result<Answer, 
 
     // Take a current answer if there is one, and add the events that only the others have. An
     // answer is current if its broker has just compared its history with the active controller's.
-    // An event is identified by the process that has recorded it (`run`), and its `number` there.
     answers.sort_by_key(|answer| answer.is_current);
     let mut best = answers.pop().ok_or(failure)?;
     best.events.extend(answers.into_iter().flat_map(|answer| answer.events));
+    // An event is identified by the process that has recorded it (`run`), and its `number` there.
     best.events.sort_by_key(|event| (event.time, event.run, event.number));
     best.events.dedup_by_key(|event| (event.run, event.number));
     Ok(best)

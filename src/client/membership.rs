@@ -134,9 +134,9 @@ pub async fn ask(pool: &Pool, address: &str, kind: ListenerKind) -> Result<Answe
 
     // The cluster id may be written to `meta.properties`, so it must be safe for that format.
     let id = response.cluster_id;
-    let is_plain = id.len() <= 255 && !id.contains(|c: char| c.is_control() || c == '\\');
+    let is_id_safe = id.len() <= 255 && !id.contains(|c: char| c.is_control() || c == '\\');
     let report = match report {
-        Some(report) if is_plain => report,
+        Some(report) if is_id_safe => report,
         _ => {
             return Err(ClientError::Protocol(format!(
                 "{address} has answered the question about its cluster membership in an \

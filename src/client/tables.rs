@@ -31,17 +31,22 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Status>, ClientError> {
     let mut failure =
         ClientError::Unsupported("the brokers run Apache Kafka, or Vltava before 0.3.0".to_owned());
     for (id, answer) in cluster.ask_each(&brokers, &request, ANSWER_MAX).await {
-        match answer.and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer))
-        {
-            Ok(answer) => match answer.unknown_tags.get(tag::TABLES).map(decode).transpose() {
-                Ok(report) => reports.extend(report),
-                Err(why) => {
-                    let text = format!("broker {id} sends an unreadable answer: {why}");
-                    return Err(ClientError::Unsupported(text));
-                }
-            },
-            Err(error) => failure = error,
-        }
+        let checked =
+            answer.and_then(|answer| ClientError::check(answer.error_code, None).map(|()| answer));
+        let answer = match checked {
+            Ok(answer) => answer,
+            Err(error) => {
+                failure = error;
+                continue;
+            }
+        };
+
+        // A broker that knows no tables leaves the field out.
+        let Some(bytes) = answer.unknown_tags.get(tag::TABLES) else { continue };
+        let report = decode(bytes).map_err(|why| {
+            ClientError::Unsupported(format!("broker {id} sends an unreadable answer: {why}"))
+        })?;
+        reports.push(report);
     }
 
     if reports.is_empty() {

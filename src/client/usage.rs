@@ -107,13 +107,13 @@ pub async fn watch(
     }
 
     // A report has running totals, so a rate is the difference between two of them.
-    let first = ask(cluster, &brokers, &question, &mut usage).await?;
+    let first_reports = ask(cluster, &brokers, &question, &mut usage).await?;
     tokio::time::sleep(time).await;
-    let answering = Vec::from_iter(first.keys().copied());
+    let answering = Vec::from_iter(first_reports.keys().copied());
 
     let mut clients: BTreeMap<Identity, Rates> = BTreeMap::new();
     for (broker, report) in ask(cluster, &answering, &question, &mut usage).await? {
-        let earlier = &first[&broker];
+        let earlier = &first_reports[&broker];
         let seconds = (report.taken_ms - earlier.taken_ms).max(1) as f64 / 1e3;
         let before =
             BTreeMap::from_iter(earlier.clients.iter().map(|client| (&client.identity, client)));
@@ -123,7 +123,8 @@ pub async fn watch(
             let before = before.get(&client.identity).copied().unwrap_or(&unseen);
             clients.entry(client.identity.clone()).or_default().add(client, before, seconds);
         }
-        // The time since which all these brokers know every use of every topic.
+        // Each broker has recorded the use of topics since some time. From the latest of these
+        // times on, the result is complete.
         usage.since = usage.since.max(report.since);
     }
 

@@ -50,16 +50,16 @@ pub async fn metadata_with_hidden(cluster: &mut Cluster) -> Result<MetadataRespo
     let brokers = Vec::from_iter(answer.brokers.iter().map(|broker| broker.node_id));
     let listed = log_dirs::describe_each(cluster, &brokers).await;
     let dirs = listed.into_iter().filter_map(|(_, dirs)| dirs.ok()).flatten();
-    let mut others = BTreeSet::from_iter(dirs.flat_map(|dir| dir.topics).map(|topic| topic.name));
+    let mut unlisted = BTreeSet::from_iter(dirs.flat_map(|dir| dir.topics).map(|topic| topic.name));
     for name in answer.topics.iter().filter_map(|topic| topic.name.as_ref()) {
-        others.remove(name);
+        unlisted.remove(name);
     }
 
-    if !others.is_empty() {
+    if !unlisted.is_empty() {
         // Ask for them by name, and keep only those for which authorization fails. The others were
         // created or deleted in the meantime.
-        let others = cluster.metadata(Some(&Vec::from_iter(others)), false).await?.topics;
-        answer.topics.extend(others.into_iter().filter(is_hidden));
+        let unlisted = cluster.metadata(Some(&Vec::from_iter(unlisted)), false).await?.topics;
+        answer.topics.extend(unlisted.into_iter().filter(is_hidden));
     }
     Ok(answer)
 }

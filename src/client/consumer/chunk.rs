@@ -130,9 +130,8 @@ impl Chunk {
                 for record in payload.records() {
                     let record = record.map_err(invalid_records)?;
                     if header.is_control() {
-                        if ControlType::parse(record.key).map_err(invalid_records)?
-                            == ControlType::Abort
-                        {
+                        let marker = ControlType::parse(record.key).map_err(invalid_records)?;
+                        if marker == ControlType::Abort {
                             aborting.remove(&header.producer_id);
                         }
                         continue;

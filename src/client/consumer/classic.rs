@@ -305,9 +305,11 @@ impl ClassicMember {
     /// Leaves the group. A static member does not: it keeps its partitions until the session ends, so that a restart
     /// causes no rebalance.
     pub(super) async fn leave(&self, cluster: &mut Cluster) {
-        if self.instance.is_some() || self.is_removed() {
+        let is_static = self.instance.is_some();
+        if is_static || self.is_removed() {
             return;
         }
+
         let member_id = self.committer.member_id.clone();
         let member = MemberIdentity {
             member_id: member_id.clone(),
@@ -351,14 +353,15 @@ impl ClassicMember {
 
         // The leader also assigns topics that only other members subscribe to.
         let topics: BTreeSet<String> = subscriptions.values().flatten().cloned().collect();
-        let mut counts = self.partition_counts(cluster, topics.into_iter().collect()).await?;
+        let mut partition_counts =
+            self.partition_counts(cluster, topics.into_iter().collect()).await?;
         let assignor = self
             .assignors
             .iter()
             .copied()
             .find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()))
             .unwrap_or(Assignor::Range);
-        let mut assigned = assignor.assign(&subscriptions, &counts);
+        let mut assigned = assignor.assign(&subscriptions, &partition_counts);
         // In a cooperative rebalance, a partition gets a new owner only after the old one has given it up.
         if assignor == Assignor::CooperativeSticky {
             for (owner, topic) in owned {
@@ -368,8 +371,8 @@ impl ClassicMember {
 
         // Only the leader can see that a topic of other members has got more partitions. So
         // remember their partition counts, and a change will cause a rebalance.
-        counts.retain(|topic, _| !self.topics.contains(topic));
-        self.topics_of_others = counts;
+        partition_counts.retain(|topic, _| !self.topics.contains(topic));
+        self.topics_of_others = partition_counts;
 
         let mut assignments = Vec::new();
         for (name, topics) in assigned {

@@ -29,25 +29,28 @@ impl Consumer {
             return Ok(());
         }
 
-        let mut leaders: BTreeMap<NodeId, Positions> = BTreeMap::new();
+        let mut positions_by_leader: BTreeMap<NodeId, Positions> = BTreeMap::new();
         for (partition, position) in &self.positions {
             // Only a position `At` has an offset. It comes with the epoch of the record before it.
             if let Position::At(offset, epoch) = *position
                 && let Some(leader) = self.cluster.leader(&partition.topic, partition.partition)
                 && !self.fetching.contains_key(&leader)
             {
-                leaders.entry(leader).or_default().insert(partition.clone(), (offset, epoch));
+                positions_by_leader
+                    .entry(leader)
+                    .or_default()
+                    .insert(partition.clone(), (offset, epoch));
             }
         }
 
-        for (leader, asked) in leaders {
-            match self.start_fetch(leader, &asked).await {
+        for (leader, positions) in positions_by_leader {
+            match self.start_fetch(leader, &positions).await {
                 Ok(()) => {
-                    self.fetching.insert(leader, asked);
+                    self.fetching.insert(leader, positions);
                 }
                 // After a transient error, leave these partitions until the metadata names their
                 // leaders again. Any other error is returned.
-                Err(error) => self.skip_until_refresh(asked.keys(), error)?,
+                Err(error) => self.skip_until_refresh(positions.keys(), error)?,
             }
         }
         Ok(())
@@ -72,7 +75,7 @@ impl Consumer {
     fn request(&self, asked: &Positions, version: i16) -> FetchRequest {
         // A broker fills its response in this order: busy partitions must not keep the others waiting.
         let mut partitions: Vec<_> = asked.iter().collect();
-        partitions.sort_by_key(|(place, _)| self.served.get(*place));
+        partitions.sort_by_key(|(place, _)| self.last_records_at.get(*place));
         let wanted = partitions.into_iter().map(|(place, &(offset, epoch))| {
             let target = self.cluster.target(place).in_epoch(self.cluster.leader_epoch(place));
             let (target, mut partition) = target.read_from(offset, self.settings.partition_bytes);
@@ -153,7 +156,7 @@ impl Consumer {
             self.positions
                 .insert(chunk.partition.clone(), Position::At(end, chunk.epoch_before(end)));
             // The next fetch lists first the partitions that have gone longest without records.
-            self.served.insert(chunk.partition.clone(), Instant::now());
+            self.last_records_at.insert(chunk.partition.clone(), Instant::now());
             self.buffered_bytes += chunk.size();
             self.buffer.push_back(chunk.without(aborted));
         }

@@ -78,7 +78,7 @@ pub struct Consumer {
     /// where the response ends.
     fetching: BTreeMap<NodeId, Positions>,
     /// The time at which each partition last returned records.
-    served: BTreeMap<TopicPartition, Instant>,
+    last_records_at: BTreeMap<TopicPartition, Instant>,
     /// Fetched chunks that were not handed out yet, the oldest first.
     buffer: VecDeque<Chunk>,
     buffered_bytes: usize,
@@ -101,7 +101,7 @@ impl Consumer {
             next_refresh: Instant::now(),
             fetches: JoinSet::new(),
             fetching: BTreeMap::new(),
-            served: BTreeMap::new(),
+            last_records_at: BTreeMap::new(),
             buffer: VecDeque::new(),
             buffered_bytes: 0,
             events: VecDeque::new(),
@@ -337,7 +337,7 @@ impl Consumer {
         self.fetches.abort_all();
         self.fetches = JoinSet::new();
         self.fetching.clear();
-        self.served.clear();
+        self.last_records_at.clear();
         self.buffer.clear();
         self.buffered_bytes = 0;
         self.positions.clear();

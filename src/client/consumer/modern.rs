@@ -210,7 +210,7 @@ impl ModernMember {
             cluster.metadata(Some(&self.topics), false).await?;
         }
 
-        let assigned_topics = target.len();
+        let assigned_topic_count = target.len();
         self.owned = target;
         self.owned.retain(|id, _| is_known(id, cluster));
         self.target = None;
@@ -218,7 +218,7 @@ impl ModernMember {
         // Have the next heartbeat report the owned partitions: at once if the assignment is
         // complete, and otherwise after a pause in which the metadata can catch up.
         self.is_reported = false;
-        let is_complete = self.owned.len() == assigned_topics;
+        let is_complete = self.owned.len() == assigned_topic_count;
         self.next_heartbeat = Instant::now() + if is_complete { Duration::ZERO } else { RETRY };
 
         let mut partitions = Vec::new();

@@ -45,7 +45,7 @@ impl Consumer {
         for partition in &revoked {
             self.positions.remove(partition);
             self.consumed.remove(partition);
-            self.served.remove(partition);
+            self.last_records_at.remove(partition);
         }
         self.events.push_back(Event::Revoked(revoked));
     }

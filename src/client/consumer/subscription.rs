@@ -137,8 +137,9 @@ impl Consumer {
             && found.partitions.iter().all(|partition| {
                 self.cluster.leader(&partition.topic, partition.partition).is_some()
             });
-        let age = if is_complete { self.settings.metadata_max_age } else { INCOMPLETE_REFRESH };
-        self.next_refresh = Instant::now() + age.min(self.settings.metadata_max_age);
+        let refresh_in =
+            if is_complete { self.settings.metadata_max_age } else { INCOMPLETE_REFRESH };
+        self.next_refresh = Instant::now() + refresh_in.min(self.settings.metadata_max_age);
         Ok(found)
     }
 

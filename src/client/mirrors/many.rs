@@ -140,21 +140,22 @@ fn add_losses(
     Ok(())
 }
 
-/// Sends the changes in `waiting`, at most `size` in one request, and returns each topic's result.
+/// Sends the changes in `waiting`, at most `changes_per_request` in one request, and returns each
+/// topic's result.
 ///
 /// A broker may refuse to take a change together with others, which it says with the error message
 /// `SEND_ALONE`. Such a change is queued again. With `validate_only`, nothing is changed.
 pub async fn send(
     cluster: &mut Cluster,
     mut waiting: VecDeque<AlterConfigsResource>,
-    mut size: usize,
+    mut changes_per_request: usize,
     validate_only: bool,
 ) -> Results {
     let mut results = Results::new();
     while !waiting.is_empty() {
-        let resources: Vec<_> = waiting.drain(..size.min(waiting.len())).collect();
-        let sent = resources.len();
-        let unsent = waiting.len();
+        let resources: Vec<_> = waiting.drain(..changes_per_request.min(waiting.len())).collect();
+        let sent_count = resources.len();
+        let unsent_count = waiting.len();
         let mut request = alter_request(resources);
         request.validate_only = validate_only;
 
@@ -171,7 +172,7 @@ pub async fn send(
         for resource in request.resources {
             let result = match responses.remove(&resource.resource_name) {
                 Some(response)
-                    if sent > 1 && response.error_message.as_deref() == Some(SEND_ALONE) =>
+                    if sent_count > 1 && response.error_message.as_deref() == Some(SEND_ALONE) =>
                 {
                     waiting.push_back(resource);
                     continue;
@@ -185,10 +186,11 @@ pub async fn send(
             results.insert(resource.resource_name, result);
         }
 
-        // Every change of this request was queued again. An earlier release of Vltava does that
-        // with any request that has several, so send the rest one by one.
-        if waiting.len() == unsent + sent {
-            size = 1;
+        // An earlier release of Vltava refuses all changes of any request that has several. If that
+        // has happened, send the rest one by one.
+        let were_all_queued_again = waiting.len() == unsent_count + sent_count;
+        if were_all_queued_again {
+            changes_per_request = 1;
         }
     }
     results

@@ -209,9 +209,9 @@ pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<SyncStat
     for (name, text) in entries {
         let part = Part::ALL.into_iter().find(|part| part.name() == name);
         if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
-            // The latest outcome wins, except for the part `Offers`: the connections that the
-            // source cluster opens and offers to the destination. Each broker offers its own, so
-            // one success must not hide another's failure.
+            // The latest outcome wins. But in the part `Offers`, a failure wins over any success.
+            // Offers are the connections that the source cluster opens for the destination. Each
+            // broker opens its own, so one broker's success must not hide another's failure.
             let rank =
                 |outcome: &Outcome| (part == Part::Offers && outcome.problem.is_some(), outcome.at);
             if status.parts.get(&part).is_none_or(|current| rank(current) < rank(&outcome)) {

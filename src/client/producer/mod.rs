@@ -145,14 +145,14 @@ impl<T: Send + 'static> Producer<T> {
         cluster: impl FnOnce(crate::Settings, Duration) -> Cluster,
     ) -> Self {
         let metrics = Metrics::new();
-        let client = crate::Settings {
+        let connection_settings = crate::Settings {
             // Wait somewhat longer than the broker does, so that its own timeout error can arrive.
             request_timeout_ms: u64::try_from(settings.timeout_ms).unwrap_or(0).max(1500) + 1000,
             in_flight_max: settings.in_flight_max,
             traffic: Some(Arc::clone(&metrics.traffic)),
             ..settings.connection.clone()
         };
-        let cluster = cluster(client, settings.max_block);
+        let cluster = cluster(connection_settings, settings.max_block);
 
         Self {
             settings,
@@ -282,9 +282,11 @@ impl<T: Send + 'static> Producer<T> {
         // Close the batches that have waited for `linger.ms`, and find when the next one will have.
         let next_linger_end =
             self.queues.iter_mut().filter_map(|queue| queue.close_due(now, linger)).min();
+
         // Batches that have passed `delivery.timeout.ms` fail. Return, so that the caller sees
-        // that.
-        if self.expire_batches() {
+        // their outcomes.
+        let has_expired_batches = self.expire_batches();
+        if has_expired_batches {
             return;
         }
         // The metadata is stale after an error, or if a batch has lacked a leader for too long.
@@ -303,10 +305,10 @@ impl<T: Send + 'static> Producer<T> {
             return;
         }
 
-        // Wait for a response, or until the earliest deadline. `leaderless` is the time since which
-        // a batch has had no leader, and `LEADERLESS` later the metadata must be refreshed.
-        let leaderless_deadline = self.leaderless.map(|since| since + LEADERLESS);
-        let wake = wake.into_iter().chain(leaderless_deadline).min();
+        // Wait for a response, or until the earliest deadline. If a batch has no leader, also wake
+        // when it has waited so long that the metadata must be refreshed.
+        let refresh_at = self.leaderless.map(|since| since + LEADERLESS);
+        let wake = wake.into_iter().chain(refresh_at).min();
         let sleep = async {
             match wake {
                 Some(wake) => tokio::time::sleep_until(wake.into()).await,
