@@ -64,7 +64,7 @@ fn is_host_label(label: &str) -> bool {
 pub fn check(for_addresses: bool, key: &str, value: f64) -> Result<(), ApiError> {
     let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
     let keys = if for_addresses { &ADDRESSES[..] } else { &CLIENTS[..] };
-    let Some((_, number)) = keys.iter().find(|(name, _)| *name == key) else {
+    let Some((_, number_type)) = keys.iter().find(|(name, _)| *name == key) else {
         return invalid(format!("Invalid configuration key {key}"));
     };
     if !value.is_finite() {
@@ -74,13 +74,13 @@ pub fn check(for_addresses: bool, key: &str, value: f64) -> Result<(), ApiError>
         return invalid(format!("Quota {key} must be greater than 0"));
     }
 
-    let (max, article) = match number {
+    let (max, type_name) = match number_type {
         Number::Double => return Ok(()),
         Number::Int => (f64::from(i32::MAX), "an INT"),
         Number::Long => (i64::MAX as f64, "a LONG"),
     };
     if value > max {
-        return invalid(format!("Proposed value for {key} is too large for {article}."));
+        return invalid(format!("Proposed value for {key} is too large for {type_name}."));
     }
     // All values arrive as floats, so a whole number may have a tiny rounding error.
     if (value % 1.0).abs() > 1e-6 {
