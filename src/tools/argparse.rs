@@ -112,7 +112,7 @@ impl Program {
         let mut parser = Parser {
             program: self,
             parent: None,
-            last: None,
+            latest_option: None,
             args: args.iter(),
             parsed: Parsed::default(),
         };
@@ -134,8 +134,7 @@ impl Program {
             parser.parsed.command = help.program.name;
             parser.program = help.program;
             parser.parent = if convention::is_kafkas() { None } else { Some(self) };
-            // `last` is the latest option, which the error about a stray word mentions.
-            parser.last = None;
+            parser.latest_option = None;
             parser.run().map_err(|why| help.stop(why))?;
             self.apply_profile(help.program, &mut parser.parsed)?;
             parser.check().map_err(|why| help.stop(why))?;
@@ -201,8 +200,8 @@ struct Parser<'a> {
     program: &'a Program,
     /// The command whose options may also follow its sub-command `program`.
     parent: Option<&'a Program>,
-    /// The name of the latest option.
-    last: Option<&'static str>,
+    /// The name of the latest option, which the error about a stray word mentions.
+    latest_option: Option<&'static str>,
     args: std::slice::Iter<'a, String>,
     parsed: Parsed,
 }
@@ -240,7 +239,7 @@ impl Parser<'_> {
         }
         match guesses::action(self.program, word, |name| self.parsed.has(name)) {
             Some(action) => self.add_option(action, None),
-            None => Err(Some(format!("{}.", guesses::stray(word, self.last)))),
+            None => Err(Some(format!("{}.", guesses::stray(word, self.latest_option)))),
         }
     }
 
@@ -337,7 +336,7 @@ impl Parser<'_> {
         }
 
         // Remember the option for the error about a stray word after it.
-        self.last = Some(option.name());
+        self.latest_option = Some(option.name());
         let values = self.parsed.options.entry(option.name()).or_default();
 
         match (option.takes(), value) {

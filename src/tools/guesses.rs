@@ -31,7 +31,7 @@ pub fn in_order(mut words: &[String]) -> Vec<String> {
         return words.to_vec();
     }
 
-    let mut connection = take_connection(&mut words);
+    let mut connection_options = take_connection(&mut words);
     let Some((command, mut rest)) = words.split_first() else { return Vec::new() };
     let has = |action: &str| rest.iter().any(|word| word.trim_start_matches('-') == action);
     let mut line = vec![match command.as_str() {
@@ -44,13 +44,13 @@ pub fn in_order(mut words: &[String]) -> Vec<String> {
 
     // These two have sub-commands, after which the connection options must stand.
     if matches!(command.as_str(), "cluster" | "takeover") {
-        connection.extend(take_connection(&mut rest));
+        connection_options.extend(take_connection(&mut rest));
         if let Some((verb, more)) = rest.split_first().filter(|(word, _)| !word.starts_with('-')) {
             line.push(verb.clone());
             rest = more;
         }
     }
-    [&line, &connection, rest].concat()
+    [&line, &connection_options, rest].concat()
 }
 
 /// Takes the options of [`CONNECTION`] from the beginning of `words`.

@@ -77,11 +77,11 @@ async fn check_profile(profile: &Properties, client: &Properties) -> Result<(), 
 /// Finds the registry on this machine that belongs to the brokers of `client`.
 ///
 /// Returns the properties of the registry of a running `vltava dev`, or no properties if the default
-/// address is to be used. `login` is for that default address. Fails if the default registry is
-/// known or likely to belong to another cluster, and no other fits.
+/// address is to be used. `default_registry_login` is for that default address. Fails if the
+/// default registry is known or likely to belong to another cluster, and no other fits.
 pub async fn on_this_machine(
     client: &Properties,
-    login: &Properties,
+    default_registry_login: &Properties,
 ) -> Result<Properties, Exception> {
     let devs = Vec::from_iter(dev::running().into_iter().filter(|dev| dev.registry.is_some()));
     let default_port = DEFAULT_URL.rsplit(':').next();
@@ -96,7 +96,7 @@ pub async fn on_this_machine(
 
     // Both a registry and brokers report the id of their Kafka cluster. If the default registry
     // reports none, and there is no other registry to choose, there is nothing to compare.
-    let default_id = id_of_registry(login).await;
+    let default_id = id_of_registry(default_registry_login).await;
     if default_id.is_none() && devs.is_empty() {
         return Ok(Vec::new());
     }

@@ -72,11 +72,11 @@ pub fn offer(data: &Path, properties: &str, status: Option<&str>) -> Option<()> 
 
     // Clean up the profiles of clusters that have stopped and whose data is deleted. The file of release
     // 0.3.0, which has no folder, is left alone.
-    for gone in
-        read_all().iter().filter(|dev| !dev.is_running && !dev.has_data && dev.folder.is_some())
-    {
-        // If this fails, the file does no harm: without its lock it is ignored.
-        let _ = std::fs::remove_file(&gone.profile);
+    for dev in read_all() {
+        if !dev.is_running && !dev.has_data && dev.folder.is_some() {
+            // If this fails, the file does no harm: without its lock it is ignored.
+            let _ = std::fs::remove_file(&dev.profile);
+        }
     }
 
     // The file is named after the data directory, so a restart replaces it.

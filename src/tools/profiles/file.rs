@@ -64,10 +64,10 @@ impl Profile {
     pub fn check(&self, is_private: bool) -> Result<(), (Option<usize>, String)> {
         let properties = &self.properties;
         // With a config provider, a value may be a reference such as `${file:PATH:KEY}`.
-        let has_references = property(properties, "config.providers").is_some();
+        let has_providers = property(properties, "config.providers").is_some();
         for (index, (name, value)) in properties.iter().enumerate() {
             let value = value.trim();
-            let has_reference = has_references && value.contains("${");
+            let has_reference = has_providers && value.contains("${");
             let is_reference = has_reference && value.starts_with("${") && value.ends_with('}');
             if let Err(why) = check_setting(name, value, has_reference) {
                 return Err((Some(index), why));
@@ -88,7 +88,7 @@ impl Profile {
 
         // References are resolved only when the profile is used, so TLS and the login cannot be
         // tried out now.
-        if has_references {
+        if has_providers {
             return Ok(());
         }
         client_config::check_security(properties).map_err(|why| (self.blamed_by(&why), why))

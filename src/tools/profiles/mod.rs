@@ -116,6 +116,7 @@ pub(crate) fn complete(
         Some(names) => names.concat(),
         // The line has an address, or the command means something else without one.
         None if has_address || option.ignores_variables => return Ok(None),
+        // The line names no cluster, so look at the two environment variables.
         None => match [PROFILE_VARIABLE, BROKERS_VARIABLE].map(variable) {
             // The properties in the line may name the cluster themselves.
             _ if properties_may_have(key, program, line) => return Ok(None),

@@ -138,9 +138,10 @@ async fn alter(
     resources: Vec<AlterConfigsResource>,
 ) -> Result<(), Exception> {
     // Each broker is sent its own settings. All other changes go into one request at the end.
-    let by_brokers = !cluster.is_for_controllers();
-    let (broker_changes, others): (Vec<_>, Vec<_>) =
-        resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);
+    let is_connected_to_brokers = !cluster.is_for_controllers();
+    let (broker_changes, others): (Vec<_>, Vec<_>) = resources
+        .into_iter()
+        .partition(|resource| is_connected_to_brokers && resource.resource_type == BROKER);
 
     let mut down = Vec::new();
     for resource in broker_changes {

@@ -44,7 +44,7 @@ pub(super) fn is_secure(name: &str) -> bool {
 pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exception> {
     let mut security_keys = KEYS.iter().filter(|key| key.effect == Effect::Security);
     if let Some(protocol) = given.get(PROTOCOL) {
-        // Validate by the table first, whose error lists the allowed values.
+        // Validate by the setting's entry in `KEYS` first, whose error lists the allowed values.
         for key in security_keys.filter(|key| key.name == PROTOCOL) {
             parse_value(key.name, key.kind, key.validator, protocol).map_err(config_exception)?;
         }
@@ -59,7 +59,8 @@ pub(super) fn check(given: &BTreeMap<String, String>) -> Result<Choice, Exceptio
     let expecting_security = security_keys.find(|key| {
         given.get(key.name).is_some_and(|text| {
             let value = parse_value(key.name, key.kind, key.validator, text);
-            !text.trim().is_empty() && !value.is_ok_and(|value| key.is_default(&value))
+            let is_default = value.is_ok_and(|value| key.is_default(&value));
+            !text.trim().is_empty() && !is_default
         })
     });
     match expecting_security {
