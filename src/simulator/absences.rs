@@ -40,14 +40,15 @@ impl World {
     /// Makes a node miss records for longer than tombstones are kept, in one of the ways of
     /// [`Absence`]. Afterwards its replica of the compacted topic is checked.
     pub(super) async fn stay_away(&mut self) {
-        // End the present faults, and choose a node that may lose records. The power stays on here.
-        let Some(node) = self.choose_for_power_failure().await else { return };
+        // End the present faults, and choose a node that may lose records.
+        let Some(node) = self.choose_node_to_lose_records().await else { return };
         self.event_log.count(Event::LongAbsence, 1);
         let absence =
             [Absence::OldDisksReturn, Absence::OthersRestart, Absence::Plain][self.random.below(3)];
 
         self.stop_node(node).await;
-        // A copy of the node's files as they are now.
+        // Copy the node's files as they are now. If these old disks are to return later, the node
+        // runs on meanwhile, and misses the records only when it gets them back.
         let old_disks = self.machines[node].files().after_kill();
         if absence == Absence::OldDisksReturn {
             self.start(node);
@@ -78,15 +79,16 @@ impl World {
     /// Copies a replica of the compacted topic, to a broker or to another disk, more slowly than
     /// tombstones are removed. A node may restart meanwhile, which can change the leader.
     pub(super) async fn move_slowly(&mut self) {
-        // Skip the fault in a run with racks: there the healer, which reassigns replicas
-        // automatically, would choose other brokers for the topic. Also skip it unless all replicas
-        // come into sync, and no node has a damaged segment.
-        if self.site.features.racks
-            || !self.recover_fully().await
-            || self.node_with_damage.is_some()
-        {
+        // In a run with racks the healer, which reassigns replicas automatically, would choose
+        // other brokers for the topic.
+        if self.site.features.racks {
             return;
         }
+        let is_in_sync = self.recover_fully().await;
+        if !is_in_sync || self.node_with_damage.is_some() {
+            return;
+        }
+
         self.event_log.count(Event::SlowMove, 1);
         let tp = TopicPartition::new(LEDGER, 0);
         let node = self.random.below(NODES as usize);

@@ -21,7 +21,7 @@ impl World {
     /// A node loses its power in one of the file operations that write compacted segments or swap
     /// them with the old segments, or soon after them.
     pub(super) async fn lose_power_in_compaction(&mut self) {
-        let Some(node) = self.choose_for_power_failure().await else { return };
+        let Some(node) = self.choose_node_to_lose_records().await else { return };
         let calls = self.random.below(40) as u64;
         self.machines[node].files().crash_after_creating(is_compacted_segment, calls);
         if !self.wait_for_crash(node, COMPACTION_MAX).await {
@@ -40,7 +40,7 @@ impl World {
     /// A node restarts gracefully, so that it trusts its files, and soon loses power: if possible, just when it has
     /// created or emptied an index of aborted transactions.
     pub(super) async fn lose_power_after_clean_start(&mut self) {
-        let Some(node) = self.choose_for_power_failure().await else { return };
+        let Some(node) = self.choose_node_to_lose_records().await else { return };
         if !self.site.is_durable {
             self.mark_losing_records(node);
         }
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// Ends the present faults, and chooses a node that may lose records.
-    pub(super) async fn choose_for_power_failure(&mut self) -> Option<usize> {
+    pub(super) async fn choose_node_to_lose_records(&mut self) -> Option<usize> {
         let node = self.node_with_damage.unwrap_or_else(|| self.random.below(self.machines.len()));
         (self.recover_fully().await && self.may_die(node) && self.may_lose_records(node))
             .then_some(node)
@@ -75,12 +75,10 @@ impl World {
             // The node's metadata must know its present process, or "in sync" would be about an
             // earlier one.
             let incarnation = image.cluster.broker(machine.id).map(|broker| broker.incarnation_id);
-            let is_in_sync = incarnation == Some(node.incarnation_id())
-                && image
-                    .topics
-                    .partition(LEDGER, 0)
-                    .is_some_and(|partition| partition.is_in_sync(machine.id));
-            if !is_in_sync {
+            let is_registered = incarnation == Some(node.incarnation_id());
+            let partition = image.topics.partition(LEDGER, 0);
+            let is_in_sync = partition.is_some_and(|partition| partition.is_in_sync(machine.id));
+            if !is_registered || !is_in_sync {
                 continue;
             }
             let replica = node.replicas().find(&tp);

@@ -95,6 +95,7 @@ impl Deliveries {
         if count == 1 {
             partition.first_deliveries.entry(offset).or_insert(*unanswered);
         }
+
         // Each fetch that goes unanswered from now on may deliver the record again, unseen. Instead
         // of updating all records then, store the count minus the unanswered fetches so far. Adding
         // their number at a later time gives the most deliveries that the record can have had.
@@ -107,10 +108,14 @@ impl Deliveries {
         // confirmed. If another node has confirmed it, this one may be a former leader that does
         // not know of its replacement, which is excusable. `check` decides about those suspects
         // later.
-        match record.accepted.filter(|(_, confirmed)| confirmed < sent) {
-            Some((confirmer, _)) if confirmer == *node => self.report_redelivery(tp, offset, *node),
-            Some(_) => self.suspects.push((tp.clone(), offset, *node)),
-            None => {}
+        if let Some((confirming_node, confirmed_at)) = record.accepted
+            && confirmed_at < *sent
+        {
+            if confirming_node == *node {
+                self.report_redelivery(tp, offset, *node);
+            } else {
+                self.suspects.push((tp.clone(), offset, *node));
+            }
         }
     }
 

@@ -280,10 +280,10 @@ impl World {
         // Only this node can have had a damaged segment, and that goes away with its disks.
         self.node_with_damage = None;
         self.event_log.note(format!("node {id} gets new disks"));
-        // In a run whose voters get replaced, the disk of the metadata log is lost as well. The
-        // checker then forgets the node's last epoch, because the node may start from scratch.
+        // In a run whose voters get replaced, the disk of the metadata log is lost as well.
         let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
         self.machines[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
+        // The node may start from scratch, so the checker must forget its last epoch.
         self.metadata.forget(id);
     }
 

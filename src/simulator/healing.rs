@@ -28,7 +28,7 @@ impl World {
         }
 
         // The number of successful operations of each client so far.
-        let before = self.shared.progress.borrow().clone();
+        let successes_before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
         let mut started = BTreeSet::new();
         loop {
@@ -52,7 +52,7 @@ impl World {
             self.run_for(CHECK_INTERVAL).await;
             waited += CHECK_INTERVAL;
             let progress = self.shared.progress.borrow().clone();
-            let unserved: Vec<_> = before
+            let unserved: Vec<_> = successes_before
                 .iter()
                 .filter(|(name, count)| {
                     progress.get(*name).is_none_or(|now| now - *count < SUCCESSES)

@@ -116,8 +116,8 @@ impl Site {
             subnet,
             voters,
             initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
-            // Without syncs a node may lose records, and without eligible leader replicas it could
-            // then be elected cleanly. So those are off only in some runs that sync each batch.
+            // Without syncs a node may lose records, and without eligible leader replicas (ELR) it
+            // could then be elected cleanly. So ELR is off only in some runs that sync each batch.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
             // A bit mask of the nodes to which leaders stream records without waiting for each
@@ -488,7 +488,7 @@ fn config(id: NodeId, site: &Site) -> Config {
     // Sync after each batch, or never.
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
     // Leaders may stream records to a follower without waiting for each fetch. `streaming` has a
-    // bit for each node. With 0 the setting always streams, and with -1 never.
+    // bit for each node. A minimum round trip of 0 means always to stream, and -1 never.
     let is_streaming = site.streaming & (1 << (id % 8)) != 0;
     let stream_min_ms = if is_streaming { "0" } else { "-1" };
     let auto_join = if is_dynamic && is_controller { "true" } else { "false" };

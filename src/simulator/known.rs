@@ -104,7 +104,8 @@ impl KnownRecords {
                     .report_violation(format!("{tp}@{offset}: nobody has sent {value:?}"));
                 continue;
             };
-            if latest.insert(name, number).is_some_and(|before| before >= number) {
+            let previous_number = latest.insert(name, number);
+            if previous_number.is_some_and(|previous| previous >= number) {
                 self.event_log
                     .report_violation(format!("{tp}@{offset}: {value} comes after a later record"));
             }

@@ -18,11 +18,11 @@ pub(super) struct Metadata {
     /// The newest epoch of the quorum that each node has shown.
     epochs: BTreeMap<NodeId, LeaderEpoch>,
     /// The offset of the newest image of each incarnation of a node.
-    published: BTreeMap<Uuid, Offset>,
+    published_offsets: BTreeMap<Uuid, Offset>,
     /// The first image of each offset that a node has published.
     images: BTreeMap<Offset, Arc<Image>>,
     /// The offset of the newest metadata image of any node, and the state of each partition in it.
-    newest: Offset,
+    newest_offset: Offset,
     partitions: BTreeMap<TopicIdPartition, String>,
 }
 
@@ -32,9 +32,9 @@ impl Metadata {
             event_log,
             leaders: BTreeMap::new(),
             epochs: BTreeMap::new(),
-            published: BTreeMap::new(),
+            published_offsets: BTreeMap::new(),
             images: BTreeMap::new(),
-            newest: -1,
+            newest_offset: -1,
             partitions: BTreeMap::new(),
         }
     }
@@ -63,7 +63,8 @@ impl Metadata {
             self.check_sole_leader(node);
 
             let offset = node.image().provenance.offset;
-            let previous = self.published.insert(node.incarnation_id(), offset).unwrap_or(-1);
+            let previous =
+                self.published_offsets.insert(node.incarnation_id(), offset).unwrap_or(-1);
             if offset < previous {
                 self.event_log.report_violation(format!(
                     "the metadata of node {} went back from {previous} to {offset}",
@@ -77,8 +78,8 @@ impl Metadata {
                 self.compare(machine.id, node.image());
             }
             // Log the changes of partitions, for the report of a failed run.
-            if offset > self.newest {
-                self.newest = offset;
+            if offset > self.newest_offset {
+                self.newest_offset = offset;
                 self.note_changes(&node.image());
             }
         }

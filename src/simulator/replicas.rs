@@ -26,16 +26,16 @@ pub(super) struct Replicas {
     event_log: EventLog,
     committed: BTreeMap<TopicIdPartition, BTreeMap<Offset, Committed>>,
     /// How far each log was compared, by incarnation of its node.
-    compared: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    compared_up_to: BTreeMap<(Uuid, TopicIdPartition), Offset>,
     /// The log directory of each replica, by incarnation of its node.
     log_dirs: BTreeMap<(Uuid, TopicIdPartition), usize>,
     leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
     /// The offset of the newest metadata that any node has published.
-    newest: Offset,
+    newest_metadata_offset: Offset,
     /// Whether all faults have ended, and all replicas are complete.
-    is_over: bool,
+    have_faults_ended: bool,
     /// The topic whose committed records may be truncated now.
-    ignored: Option<Uuid>,
+    exempt_topic_id: Option<Uuid>,
 }
 
 impl Replicas {
@@ -43,34 +43,34 @@ impl Replicas {
         Self {
             event_log,
             committed: BTreeMap::new(),
-            compared: BTreeMap::new(),
+            compared_up_to: BTreeMap::new(),
             log_dirs: BTreeMap::new(),
             leaders: BTreeMap::new(),
-            newest: -1,
-            is_over: false,
-            ignored: None,
+            newest_metadata_offset: -1,
+            have_faults_ended: false,
+            exempt_topic_id: None,
         }
     }
 
     /// Forgets the records of a topic that is about to lose some, and stops comparing them. `None`
     /// ends that.
     pub(super) fn exempt_topic(&mut self, topic: Option<Uuid>) {
-        self.ignored = topic;
+        self.exempt_topic_id = topic;
         self.committed.retain(|id, _| Some(id.topic_id) != topic);
-        self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
+        self.compared_up_to.retain(|(_, id), _| Some(id.topic_id) != topic);
     }
 
     /// Forgets the metadata log, which an operator has replaced.
     pub(super) fn forget_metadata(&mut self) {
         self.committed.retain(|id, _| id.topic_id != Uuid::ONE);
-        self.newest = -1;
+        self.newest_metadata_offset = -1;
     }
 
     /// Compares all logs once more from their beginnings, after the end of all faults: earlier records may have been
     /// truncated and rewritten, and no committed record may be missing in the middle any more.
     pub(super) fn check_again(&mut self, machines: &[Machine]) {
-        self.is_over = true;
-        self.compared.clear();
+        self.have_faults_ended = true;
+        self.compared_up_to.clear();
         self.check(machines);
     }
 
@@ -145,7 +145,7 @@ impl Replicas {
         is_compacted: bool,
     ) {
         // Skip a topic whose committed records the scenario may truncate on purpose.
-        if self.ignored == Some(id.topic_id) {
+        if self.exempt_topic_id == Some(id.topic_id) {
             return;
         }
         let name = view.topic_partition();
@@ -156,7 +156,7 @@ impl Replicas {
 
         // Continue where the last comparison of this log has ended, unless those records are
         // deleted.
-        let from = self.compared.entry((incarnation, id)).or_default();
+        let from = self.compared_up_to.entry((incarnation, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();
 
@@ -175,7 +175,7 @@ impl Replicas {
                 let header = batch.header();
                 // After all faults, no committed batch may be missing before this one.
                 let next = header.base_offset.max(*from);
-                if self.is_over
+                if self.have_faults_ended
                     && !is_compacted
                     && let Some((offset, _)) = committed.range(*from..next).next()
                 {
@@ -198,6 +198,7 @@ impl Replicas {
                 }
                 *from = last + 1;
             }
+            // Stop if the read has made no progress.
             if *from == before {
                 return;
             }
@@ -219,17 +220,20 @@ impl Replicas {
     /// Checks that each replica that is in sync by `image`, the newest metadata of the running
     /// nodes, has all committed records. It must, because it may be elected at any time.
     fn check_candidates(&mut self, machines: &[Machine], image: &Image) {
-        if image.provenance.offset < self.newest {
+        if image.provenance.offset < self.newest_metadata_offset {
             // The running nodes' metadata is outdated: only nodes that are down know the current in-sync sets.
             return;
         }
-        self.newest = image.provenance.offset;
+        self.newest_metadata_offset = image.provenance.offset;
 
         // A failing disk may lose records, and the controller learns of it only a little later. So
         // a node with such a disk is checked only after all faults have ended.
-        for machine in machines.iter().filter(|machine| self.is_over || !machine.has_bad_disk) {
+        for machine in
+            machines.iter().filter(|machine| self.have_faults_ended || !machine.has_bad_disk)
+        {
             let Some(node) = &machine.node else { continue };
-            // Skips a restarted broker until the controller knows it: only its earlier incarnation was in sync.
+            // Skip a restarted broker until the controller knows it: only its earlier incarnation
+            // was in sync.
             let broker = image.cluster.broker(machine.id);
             if broker.is_none_or(|broker| broker.incarnation_id != node.incarnation_id()) {
                 continue;

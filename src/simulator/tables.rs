@@ -121,8 +121,10 @@ impl World {
         found: &BTreeMap<Offset, String>,
         is_stale: bool,
     ) -> Result<(), String> {
-        if let Some(pair) = rows.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(format!("it has the offset {} twice", pair[0].0));
+        for ((offset, _), (next_offset, _)) in rows.iter().zip(rows.iter().skip(1)) {
+            if offset == next_offset {
+                return Err(format!("it has the offset {offset} twice"));
+            }
         }
         let rows = BTreeMap::from_iter(rows.iter().cloned());
 

@@ -64,9 +64,9 @@ pub(super) struct Bucket {
     pub(super) store: Memory,
     cluster_id: String,
     /// The local log start offset of each replica at its last check, by incarnation of its node.
-    checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    checked_local_starts: BTreeMap<(Uuid, TopicIdPartition), Offset>,
     /// The offset up to which each replica's diskless batch references were checked, by incarnation of its node.
-    followed: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    references_checked_up_to: BTreeMap<(Uuid, TopicIdPartition), Offset>,
 }
 
 impl Bucket {
@@ -74,13 +74,19 @@ impl Bucket {
     pub(super) fn new(event_log: EventLog, site: &Site) -> Self {
         let store = Memory::new(Clock::simulated(BEGINNING, 0));
         let cluster_id = site.cluster_id.clone();
-        Self { event_log, store, cluster_id, checked: BTreeMap::new(), followed: BTreeMap::new() }
+        Self {
+            event_log,
+            store,
+            cluster_id,
+            checked_local_starts: BTreeMap::new(),
+            references_checked_up_to: BTreeMap::new(),
+        }
     }
 
     /// Makes the next check begin with the first records again.
     pub(super) fn forget(&mut self) {
-        self.checked.clear();
-        self.followed.clear();
+        self.checked_local_starts.clear();
+        self.references_checked_up_to.clear();
     }
 
     /// The key of a shared object.
@@ -116,32 +122,34 @@ impl Bucket {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
                 let Some(view) = replica.open_view() else { continue };
                 let name = &replica.name;
-                let deleted = known.first_undeleted(&replica.name);
+                let first_undeleted = known.first_undeleted(&replica.name);
                 let start = view.log_start_offset();
                 let local_start = view.local_start_offset();
-                if start > deleted {
+                if start > first_undeleted {
                     let id = machine.id;
                     self.event_log.report_violation(format!(
-                        "{name} starts at {start} on node {id}, and {deleted} was asked for"
+                        "{name} starts at {start} on node {id}, and {first_undeleted} was asked for"
                     ));
                 }
 
                 // The records from `from` to `local_start` have left this disk since the last
                 // check.
-                let before = self.checked.insert((node.incarnation_id(), replica.id), local_start);
-                let from = before.unwrap_or(0).max(deleted);
+                let previous_local_start = self
+                    .checked_local_starts
+                    .insert((node.incarnation_id(), replica.id), local_start);
+                let from = previous_local_start.unwrap_or(0).max(first_undeleted);
                 if from >= local_start {
                     continue;
                 }
 
-                self.event_log.count_if(Event::LocalDeletion, before.is_some());
+                self.event_log.count_if(Event::LocalDeletion, previous_local_start.is_some());
                 let uploaded = self.batches(&view, replica.id, from);
+                // A committed batch that has left the disk must be in a complete remote segment.
                 let lost = replicas
                     .committed(&replica.id, from..local_start)
                     .into_iter()
                     .filter(|batch| !uploaded.contains(batch))
                     .find(|(offset, _)| !known.is_excused(name, *offset));
-                // A committed batch that has left the disk must be in a complete remote segment.
                 if let Some((offset, _)) = lost {
                     let id = machine.id;
                     self.event_log.report_violation(format!(
@@ -162,7 +170,7 @@ impl Bucket {
                 let name = &replica.name;
                 // Continue where the last check has ended, but skip records that are deleted.
                 let from = self
-                    .followed
+                    .references_checked_up_to
                     .get(&key)
                     .copied()
                     .unwrap_or(0)
@@ -175,7 +183,7 @@ impl Bucket {
                 let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
                 for batch in split(&bytes).flatten() {
                     let offset = batch.header().base_offset;
-                    self.followed.insert(key, batch.header().next_offset());
+                    self.references_checked_up_to.insert(key, batch.header().next_offset());
                     let Ok(Some(reference)) = Reference::parse(&batch) else { continue };
                     self.event_log.count_if(Event::Reference, is_final);
                     let is_copied = || {

@@ -124,15 +124,15 @@ impl World {
 
             let id = machine.id;
             let start = view.log_start_offset();
-            let last = view.log_end_offset();
+            let log_end = view.log_end_offset();
             // A compacted log may begin with its first remaining record.
             if start > first && tp.topic != LEDGER {
                 self.event_log.report_violation(format!(
                     "{tp}: node {id}, in sync, begins at {start}, not {first}"
                 ));
-            } else if last < end {
+            } else if log_end < end {
                 self.event_log.report_violation(format!(
-                    "{tp}: node {id}, in sync, ends at {last}, not {end}"
+                    "{tp}: node {id}, in sync, ends at {log_end}, not {end}"
                 ));
             }
         }
@@ -207,7 +207,8 @@ impl World {
             };
             match records::read(&partition, position) {
                 Ok((_, next)) if next == position => {
-                    // An empty fetch below the high watermark means an open transaction, whose marker must come soon.
+                    // An empty fetch below the high watermark means an open transaction, whose
+                    // marker must come soon.
                     is_at_end = position >= partition.high_watermark;
                     if is_at_end && position >= known_end {
                         return Some(found);

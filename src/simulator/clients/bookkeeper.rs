@@ -56,10 +56,12 @@ async fn run_transaction(
     // comes.
     let transaction_number =
         if commits { Some(client.shared.ledger.borrow_mut().expect_commit(entries)) } else { None };
-    let next = if commits || client.random.below(4) > 0 {
+    let sends_end_txn = commits || client.random.below(4) > 0;
+    let next_producer = if sends_end_txn {
         transactions::end(client, &transactions::end_request(client, producer, commits)).await?
     } else {
-        // Initializes the producer again, as after a client restart, so the coordinator aborts the transaction.
+        // Initialize the producer again, as after a restart of the client. The coordinator then
+        // aborts the transaction.
         transactions::begin(client).await?
     };
 
@@ -67,7 +69,7 @@ async fn run_transaction(
         client.shared.ledger.borrow_mut().confirm(transaction_number);
     }
     client.shared.event_log.count(if commits { Event::Commit } else { Event::Abort }, 1);
-    Ok(next)
+    Ok(next_producer)
 }
 
 /// Writes one batch of one to three random records, and returns them with their offsets. A
@@ -85,8 +87,8 @@ async fn write(
     let factor = if client.shared.site.features.tombstones { 4 } else { 1 };
     for _ in 0..=client.random.below(3) {
         // The first draw limits the second, so that high keys are rare.
-        let keys = 1 + client.random.below(factor * KEYS);
-        let key = client.random.below(keys) as u8;
+        let key_limit = 1 + client.random.below(factor * KEYS);
+        let key = client.random.below(key_limit) as u8;
         *next_value += 1;
         let is_tombstone = client.random.below(10) < factor;
         let value = if is_tombstone { None } else { Some(format!("{}/{next_value}", client.name)) };
@@ -94,6 +96,9 @@ async fn write(
         records.push((key, value.unwrap_or_default()));
     }
 
-    let first = transactions::write(client, LEDGER, batch.build()).await?;
-    Ok((first..).zip(records).map(|(offset, (key, value))| Entry { offset, key, value }).collect())
+    let first_offset = transactions::write(client, LEDGER, batch.build()).await?;
+    Ok((first_offset..)
+        .zip(records)
+        .map(|(offset, (key, value))| Entry { offset, key, value })
+        .collect())
 }

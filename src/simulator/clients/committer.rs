@@ -16,9 +16,9 @@ const PAUSE_MS: usize = 1_000;
 struct Group {
     name: String,
     /// The last committed offset that was acknowledged or read back. The group's offset must never fall below it.
-    acknowledged: Offset,
+    acknowledged_offset: Offset,
     /// The last offset that was sent.
-    tried: Offset,
+    attempted_offset: Offset,
     /// Whether a member may have joined the group. While one is in it, only that member may commit.
     had_member: bool,
 }
@@ -28,7 +28,8 @@ pub(super) async fn run(mut client: Client) {
     let mut groups = Vec::new();
     while !client.is_over() {
         let name = format!("group-{}", groups.len());
-        let mut group = Group { name, acknowledged: 0, tried: 0, had_member: false };
+        let mut group =
+            Group { name, acknowledged_offset: 0, attempted_offset: 0, had_member: false };
         group.commit(&mut client).await;
         groups.push(group);
     }
@@ -55,13 +56,13 @@ impl Group {
                 member::join_once(client, &self.name).await;
             }
 
-            self.tried += 1;
-            let request = commit(&self.name, "apples", self.tried);
+            self.attempted_offset += 1;
+            let request = commit(&self.name, "apples", self.attempted_offset);
             let answer =
                 client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await;
             let Ok(answer) = answer else { return };
             match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
-                Some(ErrorCode::None) => self.acknowledged = self.tried,
+                Some(ErrorCode::None) => self.acknowledged_offset = self.attempted_offset,
                 // A member that has not left keeps clients outside the group from committing.
                 Some(ErrorCode::UnknownMemberId) if self.had_member => {}
                 Some(code) if code.is_retriable() => {}
@@ -83,13 +84,13 @@ impl Group {
         }
 
         let offset = answer.topics[0].partitions[0].committed_offset.max(0);
-        if !(self.acknowledged..=self.tried).contains(&offset) {
+        if !(self.acknowledged_offset..=self.attempted_offset).contains(&offset) {
             client.shared.event_log.report_violation(format!(
                 "{} reads the committed offset {offset}; {} was acknowledged, and {} was tried",
-                self.name, self.acknowledged, self.tried
+                self.name, self.acknowledged_offset, self.attempted_offset
             ));
         }
-        self.acknowledged = offset;
+        self.acknowledged_offset = offset;
         true
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn run(mut client: Client) {
     let input = TopicPartition::new(INPUT, 0);
     // The last position that is known to be committed.
     let mut last_position = 0;
-    let mut last_end = None;
+    let mut last_end_txn = None;
     loop {
         client.pause_up_to(PAUSE_MS).await;
         let Ok(mut producer) = begin(&mut client).await else { continue };
@@ -39,10 +39,10 @@ pub(super) async fn run(mut client: Client) {
             last_position = position;
             // Evaluated before the fetch, so that an empty fetch really shows the end of the input.
             let is_input_final = client.is_over() && client.shared.is_input_complete.get();
-            match copy(&mut client, producer, position, &mut last_end).await {
-                Ok(Some((next, successor))) => {
-                    position = next;
-                    producer = successor;
+            match copy(&mut client, producer, position, &mut last_end_txn).await {
+                Ok(Some((next_position, next_producer))) => {
+                    position = next_position;
+                    producer = next_producer;
                     client.succeeded();
                 }
                 // An empty fetch alone does not prove the end: a new leader may not know yet that
@@ -76,13 +76,13 @@ async fn position(client: &mut Client) -> Result<Offset, ClientError> {
 /// purpose. Returns the next position and the producer's next epoch; `None` if there was nothing to
 /// copy.
 ///
-/// `last_end` keeps the previous transaction's EndTxn request, to send it again in this
+/// `last_end_txn` keeps the previous transaction's EndTxn request, to send it again in this
 /// transaction.
 async fn copy(
     client: &mut Client,
     producer: Producer,
     from: Offset,
-    last_end: &mut Option<EndTxnRequest>,
+    last_end_txn: &mut Option<EndTxnRequest>,
 ) -> Result<Option<(Offset, Producer)>, ClientError> {
     let input = TopicPartition::new(INPUT, 0);
     let read_committed = true;
@@ -102,10 +102,10 @@ async fn copy(
         records::write(&[], values, (id, epoch, sequence), is_transactional, client.clock.now());
     transactions::write(client, OUTPUT, batch).await?;
     if client.random.below(5) == 0
-        && let Some(late) = last_end.take()
+        && let Some(late) = last_end_txn.take()
     {
-        // The late EndTxn must not affect this transaction, which the final check verifies. So its response does not
-        // matter.
+        // Repeat the previous transaction's EndTxn. Its response does not matter: the final check
+        // verifies that it has not affected this transaction.
         let _ = ask(client, CoordinatorKind::Transaction, &late, END).await;
     }
 
@@ -121,10 +121,10 @@ async fn copy(
         }
     }
     let request = transactions::end_request(client, producer, committed);
-    let successor = transactions::end(client, &request).await?;
-    *last_end = Some(request);
+    let next_producer = transactions::end(client, &request).await?;
+    *last_end_txn = Some(request);
     let position = if committed { next } else { from };
-    Ok(Some((position, successor)))
+    Ok(Some((position, next_producer)))
 }
 
 /// Adds the consumer group's offset commit to the transaction.

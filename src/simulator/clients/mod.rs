@@ -295,7 +295,7 @@ impl Client {
     }
 
     /// Fetches records from `offset` on, and waits up to `wait_ms` for some. Waiting matters
-    /// because a broker serves only such fetches from memory. `committed` asks for
+    /// because a broker serves only such fetches from memory. `read_committed` asks for
     /// `read_committed`. An error of the partition is returned as an error.
     ///
     /// Also reports a violation if the broker serves a batch that the reader may not see yet.
@@ -303,14 +303,14 @@ impl Client {
         &mut self,
         tp: &TopicPartition,
         offset: Offset,
-        committed: bool,
+        read_committed: bool,
         wait_ms: i32,
     ) -> Result<PartitionData, ClientError> {
         let mut request = fetch(&tp.topic, tp.partition, offset);
         request.max_wait_ms = wait_ms;
         // 1 if the fetch may wait, and otherwise 0.
         request.min_bytes = wait_ms.min(1);
-        request.isolation_level = i8::from(committed);
+        request.isolation_level = i8::from(read_committed);
         let mut answer = self.ask_leader(tp, &request, FETCH).await?;
 
         let partition = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
@@ -324,8 +324,11 @@ impl Client {
         }
         ClientError::check(partition.error_code, None)?;
 
-        let limit = if committed { partition.last_stable_offset } else { partition.high_watermark };
-        if let Some(last) = records::last_batch(&partition).filter(|last| *last >= limit) {
+        let limit =
+            if read_committed { partition.last_stable_offset } else { partition.high_watermark };
+        if let Some(last) = records::last_batch(&partition)
+            && last >= limit
+        {
             self.shared.event_log.report_violation(format!(
                 "{tp}@{last} is served, but readers must stop at {limit}"
             ));

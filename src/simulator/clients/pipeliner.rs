@@ -66,7 +66,8 @@ async fn deliver(
         let answers = send(client, tp, &batches, || losses = receipts.borrow().losses()).await;
         // Count the risky case: a producer's very first batch is refused while later ones are in
         // flight.
-        if batches[0].sequence == 0 && answers.len() > 1 && answers[0].is_err() {
+        let is_first_batch = batches[0].sequence == 0;
+        if is_first_batch && answers.len() > 1 && answers[0].is_err() {
             client.shared.event_log.count(Event::RefusedFirstBatch, 1);
         }
 

@@ -10,15 +10,16 @@ const PAUSE_MS: usize = 800;
 /// How long a fetch waits for records, in milliseconds.
 const WAIT_MS: i32 = 500;
 
-/// Reads `tp` until the run is over, without open and aborted transactions if only `committed`
+/// Reads `tp` until the run is over, without open and aborted transactions if only `read_committed`
 /// records count.
-pub(super) async fn run(mut client: Client, tp: TopicPartition, committed: bool) {
+pub(super) async fn run(mut client: Client, tp: TopicPartition, read_committed: bool) {
     let mut position: Offset = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
         // Skip the records whose deletion a client has requested.
         position = position.max(client.shared.known.borrow().first_undeleted(&tp));
-        let Ok(partition) = client.fetch_waiting(&tp, position, committed, WAIT_MS).await else {
+        let Ok(partition) = client.fetch_waiting(&tp, position, read_committed, WAIT_MS).await
+        else {
             // If the simulated object store has lost the object with these records, skip them.
             // Those after it must be readable again. After any other error the position stays.
             position = client.shared.known.borrow().next_readable(&tp, position);
@@ -36,7 +37,7 @@ pub(super) async fn run(mut client: Client, tp: TopicPartition, committed: bool)
             Ok((found, next)) => {
                 let mut known = client.shared.known.borrow_mut();
                 for (offset, value) in &found {
-                    if committed {
+                    if read_committed {
                         known.learn_committed(&tp, *offset, value, "consumed");
                     } else {
                         known.learn(&tp, *offset, value, "consumed");

@@ -63,7 +63,7 @@ pub(crate) fn parse(
     from: Offset,
 ) -> Result<(Vec<(Offset, String)>, Offset), String> {
     aborted.sort_unstable();
-    let mut upcoming = aborted.into_iter().peekable();
+    let mut upcoming_aborts = aborted.into_iter().peekable();
     // The producers that are within an aborted transaction at the current batch.
     let mut aborting = BTreeSet::new();
     let mut records = Vec::new();
@@ -74,7 +74,7 @@ pub(crate) fn parse(
         let header = batch.header();
 
         while let Some((_, producer)) =
-            upcoming.next_if(|(first, _)| *first <= header.last_offset())
+            upcoming_aborts.next_if(|(first, _)| *first <= header.last_offset())
         {
             aborting.insert(producer);
         }

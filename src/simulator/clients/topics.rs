@@ -123,16 +123,24 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
     }
     if is_tiered(&client.shared.site, topic) {
         // With retention by time even the active segment is rolled, so the local log is often empty.
-        let local = *client
+        let local_retention = *client
             .random
             .choose(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
-        settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
+        settings.extend([
+            ("remote.storage.enable", "true"),
+            ("segment.ms", "5000"),
+            local_retention,
+        ]);
     }
     // A diskless topic writes its batches straight to the object store. With tiering, `INPUT`
     // always is diskless, and `PEARS` and `OUTPUT` each are in half of the runs.
-    if client.shared.site.features.tiering
-        && (topic == INPUT || ([PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0))
-    {
+    let is_diskless = client.shared.site.features.tiering
+        && match topic {
+            INPUT => true,
+            PEARS | OUTPUT => client.random.below(2) == 0,
+            _ => false,
+        };
+    if is_diskless {
         settings.push(("diskless.enable", "true"));
     }
     settings

@@ -83,7 +83,8 @@ pub(super) async fn run(mut client: Client) {
             client.shared.event_log.note(format!("{key} of {name:?} becomes {value:?}: {code:?}"));
 
             let mut changes = client.shared.changes.borrow_mut();
-            let allowed = changes.0.entry((kind, name, key)).or_default();
+            let Changes(by_setting) = &mut *changes;
+            let allowed = by_setting.entry((kind, name, key)).or_default();
             if code == Some(0) {
                 allowed.acknowledged = Some(value);
                 client.shared.event_log.count(Event::Setting, 1);

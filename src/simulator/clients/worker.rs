@@ -182,8 +182,9 @@ impl Worker {
         // session.
         let epoch = self.sessions.remove(&fetch.node).unwrap_or(0);
         // An existing session must forget the partitions of earlier fetches. Each topic has only
-        // one.
-        let others = self.tps.iter().filter(|other| epoch > 0 && **other != fetch.tp);
+        // the partition 0.
+        let has_session = epoch > 0;
+        let others = self.tps.iter().filter(|other| has_session && **other != fetch.tp);
         let forgotten = others.map(|other| ForgottenTopic {
             topic_id: self.topic_id(other),
             partitions: vec![0],
@@ -231,8 +232,9 @@ impl Worker {
     fn process(&mut self, fetch: &Fetch, partition: &PartitionData) -> Vec<AcknowledgementBatch> {
         let Client { name, random, shared, .. } = &mut self.client;
         let tp = &fetch.tp;
-        // The broker itself must leave out aborted records.
-        let values = match records::parse(&partition.records, Vec::new(), 0) {
+        // The broker itself must leave out aborted records, so none are filtered here.
+        let aborted_transactions = Vec::new();
+        let values = match records::parse(&partition.records, aborted_transactions, 0) {
             Ok((values, _)) => BTreeMap::from_iter(values),
             Err(error) => {
                 shared

@@ -67,7 +67,7 @@ impl Disaster {
     }
 
     /// Suspends the checks that assume one history, and keeps the clients away from the false one.
-    fn leave_history(&mut self) {
+    fn begin_false_history(&mut self) {
         self.world.has_two_histories = true;
         self.cut_clients_off();
     }
@@ -81,7 +81,7 @@ impl Disaster {
     }
 
     /// Starts all nodes, and resumes the checks. The partitions' committed records and leaders stay known.
-    async fn resume_history(&mut self) -> Option<()> {
+    async fn end_false_history(&mut self) -> Option<()> {
         self.world.metadata = Metadata::new(self.world.event_log.clone());
         self.world.replicas.forget_metadata();
         self.world.has_two_histories = false;
@@ -104,10 +104,11 @@ impl Disaster {
         // A victim that is a broker too mostly loses the disks with its partitions as well.
         let disks = if self.one_in(3) { &[] } else { self.world.site.disks() };
         // Suspend the checks that assume one history of the metadata, and cut the clients off.
-        self.leave_history();
+        self.begin_false_history();
         for node in &victims {
             let machine = &mut self.world.machines[*node];
-            let lost = [if machine.is_broker() { disks } else { &[] }, &[METADATA]].concat();
+            let lost_data_disks = if machine.is_broker() { disks } else { &[] };
+            let lost = [lost_data_disks, &[METADATA]].concat();
             self.world
                 .event_log
                 .note(format!("node {} loses {lost:?}, and is formatted", machine.id));
@@ -135,9 +136,10 @@ impl Disaster {
         // The clients of an ordinary run create internal topics, which the old copies may lack. So
         // with them, some node must keep the true metadata.
         let is_all_old = !self.has_applications && self.one_in(3);
-        let victims = if is_all_old { self.others(&[]) } else { self.pick_victims() };
+        let victims =
+            if is_all_old { self.shuffled(self.world.machines.len()) } else { self.pick_victims() };
         // Suspend the checks that assume one history of the metadata, and cut the clients off.
-        self.leave_history();
+        self.begin_false_history();
         for node in &victims {
             self.note(format!("node {} gets its old metadata", self.world.machines[*node].id));
             self.put_metadata(*node, &copies[*node]);
@@ -164,10 +166,10 @@ impl Disaster {
         survivors: &[usize],
     ) -> Option<()> {
         let topic_id = self.topic_id();
-        let were_down = self.one_in(2);
+        let kills_survivors = self.one_in(2);
         // Keep the survivors out of the election: they are either down or cut off.
         for node in survivors {
-            if were_down {
+            if kills_survivors {
                 self.world.kill_node(*node);
             } else if self.world.machines[*node].is_controller() {
                 // A surviving controller would win the election.
@@ -276,7 +278,7 @@ impl Disaster {
         // Start the recovered controller first: without it, the other voters of a dynamic quorum
         // would go on as the old quorum. Then start all other nodes, and resume the checks.
         self.world.start(controllers[0]);
-        self.resume_history().await?;
+        self.end_false_history().await?;
         // A recovery pauses all deletions, until the operator has checked its result.
         self.operate("the end of the pause", async |client| {
             topics::set(client, ResourceType::BROKER, "", &[("deletions.paused", "false")]).await;
@@ -360,7 +362,7 @@ impl Disaster {
         self.end_all().await;
 
         // Suspend the checks that assume one history of the metadata, and cut the clients off.
-        self.leave_history();
+        self.begin_false_history();
         let copies = self.copy_disks();
         self.note("all nodes get empty volumes for the metadata");
         for machine in &mut self.world.machines {
@@ -384,7 +386,7 @@ impl Disaster {
                 remove_metadata_log(&self.world.machines[node]);
             }
         }
-        self.resume_history().await
+        self.end_false_history().await
     }
 }
 

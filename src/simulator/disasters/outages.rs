@@ -35,6 +35,7 @@ impl Disaster {
 
         self.cut_power(spared).await;
         if !self.has_applications && self.one_in(4) {
+            // The power fails again during the recovery.
             self.start_all(300).await;
             self.world.pause_up_to(8_000).await;
             self.cut_power(spared).await;
@@ -112,20 +113,20 @@ impl Disaster {
         // Let the writers read the last responses of the dead brokers.
         self.world.run_for(LAST_RESPONSES).await;
 
-        // If the brokers are controllers too, two must return to form a quorum. Otherwise one may
-        // do.
+        // If the brokers are controllers too, two must return to form a quorum. Otherwise the stale
+        // broker sometimes returns alone.
         let is_alone = self.world.site.features.separate_controllers > 0 && self.one_in(3);
-        let present = if is_alone { vec![stale] } else { vec![stale, better] };
+        let returning = if is_alone { vec![stale] } else { vec![stale, better] };
         // Read from the disks which records any broker has, and which the returning brokers have.
-        let everywhere = Census::read(&self.world.machines).in_logs;
-        let reachable =
-            Census::read(present.iter().map(|node| &self.world.machines[*node])).in_logs;
-        for node in &present {
+        let records_anywhere = Census::read(&self.world.machines).in_logs;
+        let records_reachable =
+            Census::read(returning.iter().map(|node| &self.world.machines[*node])).in_logs;
+        for node in &returning {
             self.world.start(*node);
         }
         self.reach("the return of the brokers", |world| {
-            let is_present = |id| present.iter().any(|node| world.machines[*node].id == id);
-            present.iter().all(|node| world.machines[*node].serves())
+            let is_present = |id| returning.iter().any(|node| world.machines[*node].id == id);
+            returning.iter().all(|node| world.machines[*node].serves())
                 && partitions().all(|tp| world.metadata.leader(&tp).is_none_or(is_present))
         })
         .await?;
@@ -133,12 +134,12 @@ impl Disaster {
 
         self.note(format!(
             "an election is forced, with {} of {} records",
-            reachable.len(),
-            everywhere.len()
+            records_reachable.len(),
+            records_anywhere.len()
         ));
         // Records that only the absent brokers have need not be served. But they must be set aside
         // and reported when those brokers return.
-        self.lower_duty(&everywhere, &reachable, Duty::Keep);
+        self.lower_duty(&records_anywhere, &records_reachable, Duty::Keep);
         self.elect().await?;
 
         if !is_alone && self.one_in(2) {
@@ -167,10 +168,13 @@ impl Disaster {
             loop {
                 let answer = elect(&mut client.cluster, Election::Unclean, Some(&tps), 2_500).await;
                 client.shared.event_log.note(format!("the election gives {answer:?}"));
-                let is_done = answer.is_ok_and(|results| {
-                    !results.iter().any(|(_, result)| result.as_ref().is_err_and(is_too_early))
-                });
-                if is_done {
+                let must_retry = match &answer {
+                    Ok(results) => {
+                        results.iter().any(|(_, result)| result.as_ref().is_err_and(is_too_early))
+                    }
+                    Err(_) => true,
+                };
+                if !must_retry {
                     break;
                 }
                 tokio::time::sleep(LAST_RESPONSES).await;

@@ -137,7 +137,7 @@ impl Saved {
                 shared.event_log.report_violation(format!("{reader} lacks {tp}"));
                 return;
             };
-            if !records.is_sorted_by(|record, next| record.0 < next.0) {
+            if !records.is_sorted_by(|(offset, _), (next_offset, _)| offset < next_offset) {
                 shared.event_log.report_violation(format!(
                     "{reader} has records of {tp} twice, or out of order"
                 ));

@@ -113,11 +113,11 @@ impl World {
         // Plain sleeps instead of `run_for`: the invariants do not hold for a cluster that has gone
         // back in time.
         let began = Instant::now();
-        let serves = |machine: &Machine| machine.node.is_none() || machine.serves();
-        while began.elapsed() < START_MAX && !self.machines.iter().all(serves) {
+        let serves_or_is_down = |machine: &Machine| machine.node.is_none() || machine.serves();
+        while began.elapsed() < START_MAX && !self.machines.iter().all(serves_or_is_down) {
             sleep(POLL_INTERVAL).await;
         }
-        self.event_log.count_if(Event::OldCluster, self.machines.iter().all(serves));
+        self.event_log.count_if(Event::OldCluster, self.machines.iter().all(serves_or_is_down));
         sleep(SWEEPS).await;
 
         self.event_log.note("the present disks return");

@@ -103,13 +103,13 @@ impl World {
         // The remote segments with records that nobody has asked to delete, by the stem of their
         // keys.
         let keys = self.bucket.store.keys();
-        let deleted = self.shared.known.borrow().first_undeleted(&affected_partition());
+        let first_undeleted = self.shared.known.borrow().first_undeleted(&affected_partition());
         let segments: Vec<_> = keys
             .iter()
             .filter(|key| key.starts_with(PEARS))
             .filter_map(|key| key.strip_suffix(".rsm-manifest"))
             .filter_map(|stem| Some((stem, self.remote_segment_offsets(stem)?)))
-            .filter(|(_, offsets)| offsets.end > deleted)
+            .filter(|(_, offsets)| offsets.end > first_undeleted)
             .collect();
 
         // The lowest offset that any replica still has on its disk.
@@ -166,7 +166,7 @@ impl World {
             return;
         }
 
-        // Resets the clocks: no record would expire on a clock that is an hour behind.
+        // Reset the clocks: no record would expire on a clock that is an hour behind.
         for machine in &self.machines {
             machine.clock.set_by(-machine.clock.ahead_ms());
         }

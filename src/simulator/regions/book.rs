@@ -314,9 +314,13 @@ impl Book {
 
         // Tombstones all have the empty value, and so may repeat.
         let mut seen = BTreeSet::new();
-        let (offset, value) =
-            found.iter().find(|(_, value)| !value.is_empty() && !seen.insert(*value))?;
-        Some(format!("{TOPIC}-{partition}@{offset} has {value} a second time"))
+        for (offset, value) in found.iter().filter(|(_, value)| !value.is_empty()) {
+            let is_new = seen.insert(value);
+            if !is_new {
+                return Some(format!("{TOPIC}-{partition}@{offset} has {value} a second time"));
+            }
+        }
+        None
     }
 }
 

@@ -296,13 +296,13 @@ impl Regions {
             let open = open_transactions(&read_batches(&view, 0..stop.at.offset));
             // In a compacted topic the aborted records may be gone already, so `stop` may list
             // more.
-            let is_named = if self.story.is_compacted {
+            let are_listed = if self.story.is_compacted {
                 open.iter()
                     .all(|(id, _)| stop.aborted.iter().any(|(aborted_id, _)| aborted_id == id))
             } else {
                 open == stop.aborted && open.len() == stop.aborted_count
             };
-            if !is_named {
+            if !are_listed {
                 event_log.report_violation(format!(
                     "{name} had the open transactions {open:?} at {stop:?}"
                 ));

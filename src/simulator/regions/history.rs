@@ -55,10 +55,10 @@ impl Regions {
         if is_missed {
             self.event_log.count(Event::PauseBeyondRetention, 1);
             self.hold_mirror().await?;
-            let copied = self.history_ends.clone();
+            let copied_ends = self.history_ends.clone();
             self.write_history().await?;
             // The mirror is not expected to have the records that it misses.
-            self.book.borrow_mut().forget_from(&copied);
+            self.book.borrow_mut().forget_from(&copied_ends);
         }
 
         self.source.event_log.note(format!("the old records expire by {expiry:?}"));

@@ -57,9 +57,9 @@ impl Regions {
             self.await_failure(&mirror_ends).await?;
             // The failed mirror must still have the batches from before the loss. So put those into
             // the book for this check, and then swap back.
-            let restored = self.book.borrow_mut().swap(mirrored);
+            let after_loss = self.book.borrow_mut().swap(mirrored);
             self.check_kept(&mirror_ends)?;
-            let mirrored = self.book.borrow_mut().swap(restored);
+            let mirrored = self.book.borrow_mut().swap(after_loss);
 
             // The operator makes the failed mirror the primary, so its batches are the expected
             // ones again.

@@ -31,29 +31,31 @@ impl Regions {
 
         // The mirror copies a record with a key of its own, which is deleted below, and the start
         // of a transaction. Both are in partition 0. The `Teller` is a transactional producer.
-        let (offset, doomed) =
+        let (offset, values_to_delete) =
             self.append(0, |book| book.draft_with_unique_key(NO_PRODUCER_ID)).await?;
         let mut teller = Teller::new(self.random.next_u64(), &self.source.shared, &self.book);
         while teller.write().await.is_err() {
             self.run_for(Duration::from_millis(200)).await?;
         }
-        let copied = ends(&self.source);
-        self.await_copy(&copied).await?;
+        let copied_ends = ends(&self.source);
+        self.await_copy(&copied_ends).await?;
 
         self.hold_mirror().await?;
         self.may_fail = true;
         self.source.event_log.note("a transaction is aborted, and a key is deleted");
         let commits = false;
         teller.end(commits).await;
-        let (tombstone, _) = self.append(0, |book| book.draft_tombstone(&doomed[0])).await?;
+        let (tombstone, _) =
+            self.append(0, |book| book.draft_tombstone(&values_to_delete[0])).await?;
 
-        // Whether the source has compacted away all from the abort marker to the tombstone.
-        let are_gone = |regions: &Self| !regions.has_batch_within(copied[0], tombstone);
+        // Whether the source has compacted away every batch from the abort marker to the tombstone.
+        let are_gone = |regions: &Self| !regions.has_batch_within(copied_ends[0], tombstone);
         for _ in 0..COMPACTIONS_MAX {
             if are_gone(self) {
                 break;
             }
-            // Advances the clocks, so that the next batch begins a new segment and there is something to compact.
+            // Advance the clocks, so that the next batch begins a new segment, and there is
+            // something to compact.
             self.set_clocks(2 * HOUR_MS);
             if teller.write().await.is_ok() {
                 let commits = true;
@@ -64,7 +66,8 @@ impl Regions {
         self.event_log.count_if(Event::MissedMarker, are_gone(self));
 
         self.append_to_all().await?;
-        // Injects faults: the mirror's next leader must also know how long the mirror has been behind.
+        // Faults may change the mirror's leader. The next leader must also know how long the mirror
+        // has been behind.
         self.inject_faults(self.steps_per_stretch / 2).await?;
         self.release_mirror().await?;
 

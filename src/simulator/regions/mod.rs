@@ -303,12 +303,11 @@ impl Regions {
         // Suspend the comparison of the clusters' logs while the mirror stops.
         self.common_ends.clear();
         // The time of the request for a graceful stop; `None` after a failover.
-        let asked_at = match self.random.below(2) {
-            0 if !self.has_diverged => Some(self.stop_gracefully().await?),
-            _ => {
-                self.fail_over_now().await?;
-                None
-            }
+        let asked_at = if self.random.below(2) == 0 && !self.has_diverged {
+            Some(self.stop_gracefully().await?)
+        } else {
+            self.fail_over_now().await?;
+            None
         };
         self.abort_writers();
 
@@ -322,7 +321,7 @@ impl Regions {
             self.book.borrow().check_graceful_stop(&stops, asked_at, self.is_in_order());
         }
 
-        // Injects faults: the mirror must stay stopped despite a failure just after the stop.
+        // The mirror must stay stopped despite faults just after the stop.
         self.inject_faults(self.steps_per_stretch.min(2)).await?;
         self.wait_until("the same ends on the new primary's replicas", |regions| {
             checks::are_caught_up(&[&regions.destination])

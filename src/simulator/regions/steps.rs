@@ -63,8 +63,8 @@ impl Regions {
         faults_max: usize,
         is_reached: impl Fn(&Self) -> bool,
     ) -> Option<()> {
-        let mut faults = self.random.below(faults_max + 1);
-        let mut calm_since = Instant::now();
+        let mut faults_left = self.random.below(faults_max + 1);
+        let mut last_fault_at = Instant::now();
         let mut answer = None;
         self.check_invariants()?;
 
@@ -72,9 +72,10 @@ impl Regions {
             if let Some(order) = order {
                 answer = timeout(ASKING_MAX, self.send_order(order)).await.ok();
             }
-            if faults > 0 {
-                faults -= 1;
-                // Waits only briefly before the fault, because a failover is over in a fraction of a second.
+            if faults_left > 0 {
+                faults_left -= 1;
+                // Wait only briefly before the fault, because a failover is over in a fraction of a
+                // second.
                 let pause_ms = self.random.below(150) as u64;
                 self.run_for(Duration::from_millis(pause_ms)).await?;
                 self.event_log.count_if(Event::FaultInChange, !is_reached(self));
@@ -83,8 +84,8 @@ impl Regions {
                 if matches!(order, Some(Order::Change(_))) && self.random.below(3) == 0 {
                     self.try_write_to_mirror().await?;
                 }
-                calm_since = Instant::now();
-            } else if calm_since.elapsed() < GOAL_MAX {
+                last_fault_at = Instant::now();
+            } else if last_fault_at.elapsed() < GOAL_MAX {
                 self.heal();
                 // A log that nobody has used since a restart is closed, and could not be checked.
                 self.open_logs().await;

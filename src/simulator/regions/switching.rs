@@ -72,9 +72,9 @@ impl Regions {
     }
 
     /// Spawns an operator's command that runs the switch `serial`, or takes it back if `cancels` is
-    /// set. The command is killed after the time `life`. Its outcome is only logged: the checks
+    /// set. The command is killed after `time_limit`. Its outcome is only logged: the checks
     /// look at the clusters.
-    fn start_command(&self, serial: i64, cancels: bool, life: Duration) -> JoinHandle<()> {
+    fn start_command(&self, serial: i64, cancels: bool, time_limit: Duration) -> JoinHandle<()> {
         let [mut source, mut destination] = [&self.source, &self.destination]
             .map(|world| world.shared.tool(Duration::from_secs(3)));
         let event_log = self.event_log.clone();
@@ -97,10 +97,10 @@ impl Regions {
             let tell = |line: &str| event_log.note(format!("the command: {line}"));
             let mut switcher = Switcher::new(&mut source, &mut destination, &tell);
             if cancels {
-                let outcome = timeout(life, Box::pin(switcher.cancel(serial))).await;
+                let outcome = timeout(time_limit, Box::pin(switcher.cancel(serial))).await;
                 tell(&format!("{outcome:?}"));
             } else {
-                let outcome = timeout(life, Box::pin(switcher.run(&order, PATIENCE))).await;
+                let outcome = timeout(time_limit, Box::pin(switcher.run(&order, PATIENCE))).await;
                 tell(&format!("{outcome:?}"));
             }
         })
@@ -117,7 +117,7 @@ impl Regions {
             sleep(STEP_POLL_INTERVAL * self.random.below(4) as u32).await;
             self.event_log.count_if(Event::DisturbedSwitch, self.outcome(serial).is_none());
 
-            let life = Duration::from_millis(*self.random.choose(&[20, 100, 500, 60_000]));
+            let time_limit = Duration::from_millis(*self.random.choose(&[20, 100, 500, 60_000]));
             // Kill all commands, let a second operator cancel or run the same switch, or inject a
             // fault.
             match self.random.below(6) {
@@ -126,8 +126,8 @@ impl Regions {
                         command.abort();
                     }
                 }
-                1 => commands.push(self.start_command(serial, CANCEL, life)),
-                2 => commands.push(self.start_command(serial, RUN, life)),
+                1 => commands.push(self.start_command(serial, CANCEL, time_limit)),
+                2 => commands.push(self.start_command(serial, RUN, time_limit)),
                 _ => self.inject_fault().await?,
             }
         }

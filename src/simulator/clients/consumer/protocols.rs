@@ -164,13 +164,14 @@ impl Member {
         // Any further topic is one that is being deleted and restored. It has one partition.
         tps.extend(self.topics[1..].iter().map(|topic| TopicPartition::new(topic, 0)));
 
-        let count = joined.members.len();
+        let member_count = joined.members.len();
         let mut assignments = Vec::new();
-        // Starting from the generation shifts the partitions to another member at each rebalance.
-        for (turn, member) in (joined.generation_id.unsigned_abs() as usize..).zip(&joined.members)
-        {
-            let dealt = tps.iter().skip(turn % count).step_by(count);
-            let topics = by_topic(dealt.map(|tp| (tp, tp.partition))).into_iter().map(
+        // Shifting by the generation gives the partitions to another member at each rebalance.
+        let shift = joined.generation_id.unsigned_abs() as usize;
+        for (index, member) in joined.members.iter().enumerate() {
+            let own_partitions =
+                tps.iter().skip((shift + index) % member_count).step_by(member_count);
+            let topics = by_topic(own_partitions.map(|tp| (tp, tp.partition))).into_iter().map(
                 |(topic, partitions)| consumer_protocol::TopicPartition {
                     topic: topic.to_owned(),
                     partitions,

@@ -92,11 +92,12 @@ impl Member {
             let undone = shared.groups.borrow().undone.clone();
             Some(undone.filter(|undone| undone.tp == tp)?.records)
         };
+        let is_ordinary_topic = originals.is_none();
         let start =
             originals.as_ref().and_then(|records| records.keys().next().copied()).unwrap_or(0);
         let first_unconsumed = shared.groups.borrow_mut().progress(self.protocol, &tp).next();
-        let fetched =
-            self.fetch(position, position.offset.min(first_unconsumed).max(start)).await?;
+        let fetch_from = position.offset.min(first_unconsumed).max(start);
+        let fetched = self.fetch(position, fetch_from).await?;
 
         let mut groups = shared.groups.borrow_mut();
         let consumed = &mut groups.progress(self.protocol, &tp).consumed;
@@ -120,7 +121,7 @@ impl Member {
             if is_required {
                 consumed.insert(offset);
             }
-            if originals.is_none() {
+            if is_ordinary_topic {
                 shared.known.borrow_mut().learn(&tp, offset, &value, "consumed in a group");
                 shared.event_log.count(Event::GroupRecord, 1);
             } else if is_required {
@@ -197,8 +198,8 @@ impl Member {
         topic.partitions[0].committed_metadata = is_fenced.then(|| FENCED.to_owned());
         // A namesake has the name of the restored topic, but another id, and a commit for it must
         // not count for the restored topic. A classic member rules that out by sending the topic
-        // id. In the consumer protocol the coordinator knows which of the two topics the member is
-        // assigned. To test that, the commit uses a version that has only the name.
+        // id. In the consumer protocol the coordinator must rule it out, from the member's
+        // assignment. To test the coordinator, such a member sends only the topic's name.
         let version = match self.protocol {
             Protocol::Classic => OFFSETS_BY_ID,
             Protocol::Consumer => OFFSETS_BY_NAME,

@@ -87,9 +87,10 @@ async fn run_round(client: &mut Client, name: &str) -> Option<()> {
         return shorten_retention(client, name).await;
     }
 
-    // Delete the first zero to two records. Afterwards `records` has the deleted ones.
+    // Delete the first zero to two records.
     let start = *records.keys().nth(client.random.below(3))?;
-    let living = records.split_off(&start);
+    let remaining = records.split_off(&start);
+    let deleted = records;
     let request = partitions::delete_records_request([(&tp, start)], 2_000);
     let version = 2;
     loop {
@@ -101,16 +102,16 @@ async fn run_round(client: &mut Client, name: &str) -> Option<()> {
         client.pause_up_to(500).await;
     }
 
-    if records.is_empty() || client.random.below(2) == 0 {
-        return delete_topic(client, name, start, &living).await;
+    if deleted.is_empty() || client.random.below(2) == 0 {
+        return delete_topic(client, name, start, &remaining).await;
     }
 
     // The text selects the deletion of records among the changes that `vltava undo` lists. Running
     // the command a second time must change nothing.
     operator::undo(client, name, &format!(": {start} record")).await?;
-    check(client, &format!("{name}-restored"), 0, &records, Event::UndoneRecords).await;
+    check(client, &format!("{name}-restored"), 0, &deleted, Event::UndoneRecords).await;
     operator::repeat(client, name).await;
-    check(client, &format!("{name}-restored"), 0, &records, Event::UndoneAgain).await;
+    check(client, &format!("{name}-restored"), 0, &deleted, Event::UndoneAgain).await;
     Some(())
 }
 
@@ -183,15 +184,15 @@ async fn delete_topic(
         client.pause_up_to(500).await;
     }
 
-    let namesake =
+    let namesake_records =
         if client.random.below(2) == 0 { create_namesake(client, name).await } else { None };
     // The offset and the outcome of the transaction, if the outcome is certain.
-    let transaction = match transaction {
+    let decided_transaction = match transaction {
         Some((offset, ending)) => ending.await.ok()?.map(|is_committed| (offset, is_committed)),
         None => None,
     };
     // Give the members time to get a position in the namesake.
-    if has_members && namesake.is_some() {
+    if has_members && namesake_records.is_some() {
         tokio::time::sleep(MEMBERS_WAIT).await;
     }
 
@@ -200,11 +201,11 @@ async fn delete_topic(
     // The second round checks that repeating the command changes nothing.
     for event in [Event::UndoneTopic, Event::UndoneAgain] {
         check(client, name, start, records, event).await;
-        if let Some(records) = &namesake {
+        if let Some(records) = &namesake_records {
             check(client, &format!("{name}-interim"), 0, records, Event::UndoneNamesake).await;
         }
         check_offset(client, &tp, start + 1).await;
-        if let Some((offset, is_committed)) = transaction {
+        if let Some((offset, is_committed)) = decided_transaction {
             check_transaction(client, &tp, offset, is_committed).await;
         }
         operator::repeat(client, name).await;
@@ -284,7 +285,8 @@ async fn check_transaction(
         .iter()
         .flatten()
         .any(|aborted| aborted.first_offset == offset);
-    if is_aborted == is_committed {
+    let has_wrong_outcome = is_aborted == is_committed;
+    if has_wrong_outcome {
         let outcome = if is_committed { "committed" } else { "refused" };
         return client
             .shared
