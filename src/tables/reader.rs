@@ -52,7 +52,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) ends: BTreeMap<PartitionId, Offset>,
     /// The partitions that may have more records, the next one first.
     queue: VecDeque<LedPartition>,
-    /// The number of responses in a row that had no records.
+    /// The number of fetches in a row that have neither brought records nor finished a partition.
     empty_fetches: usize,
     /// Whether compaction had removed any of the offsets that were read.
     pub(crate) has_gaps: bool,
@@ -229,33 +229,13 @@ impl<'a> Reader<'a> {
             return Vec::new();
         };
 
-        let position =
-            |led: &LedPartition| mark.positions.get(&led.number).copied().unwrap_or_default();
-        let wanted = asked.iter().map(|led| {
-            let (target, partition) =
-                self.target(*led).read_from(position(led).offset, FETCH_BYTES);
-            // With the epoch of the last record, the leader reports if its log has diverged.
-            let last_fetched_epoch = position(led).epoch.map_or(NONE, |(epoch, _)| epoch);
-            (target, FetchPartition { last_fetched_epoch, ..partition })
-        });
-        let mut request = FetchRequest {
-            isolation_level: READ_COMMITTED,
-            max_bytes: FETCH_BYTES,
-            min_bytes: 1,
-            // Only a repeated fetch waits: the leader may have to get the records from a disk or
-            // store.
-            max_wait_ms: if self.empty_fetches > 0 { WAIT_MS } else { 0 },
-            ..fetch::request(wanted)
-        };
-        // Ask the leader to say where offsets without records end, as after compaction.
-        let version = i16::MAX;
-        gap::ask(&mut request, version);
+        let is_retry = self.empty_fetches > 0;
+        let is_last_try = self.empty_fetches + 1 >= EMPTY_FETCHES_MAX;
+        let request = self.fetch_request(&asked, mark, is_retry);
         let answer = fetch::send(&leader, &request).await;
 
         let mut chunks = Vec::new();
-        // `empty_fetches` counts the fetches in a row without progress. This one counts until a
-        // partition proves otherwise.
-        self.empty_fetches += 1;
+        let mut has_finished_partition = false;
         // In reverse, so that the partitions which return to the front of the queue keep their
         // order.
         for led in asked.into_iter().rev() {
@@ -274,19 +254,44 @@ impl<'a> Reader<'a> {
                     chunks.push(chunk);
                 }
                 // A partition that is read to its end leaves the queue, which is progress too.
-                Ok(None) if self.is_read(&led, mark) => self.empty_fetches = 0,
+                Ok(None) if self.is_read(&led, mark) => has_finished_partition = true,
                 // Any other is asked again first, a limited number of times.
-                Ok(None) if self.empty_fetches < EMPTY_FETCHES_MAX => self.queue.push_front(led),
+                Ok(None) if has_finished_partition || !is_last_try => self.queue.push_front(led),
                 Ok(None) => self.fail(led, "its leader sends no records"),
                 Err(error) => self.fail(led, error),
             }
         }
 
         // Count anew after progress, and also after giving up, for the next partitions.
-        if !chunks.is_empty() || self.empty_fetches == EMPTY_FETCHES_MAX {
-            self.empty_fetches = 0;
-        }
+        let has_progressed = has_finished_partition || !chunks.is_empty();
+        self.empty_fetches = if has_progressed || is_last_try { 0 } else { self.empty_fetches + 1 };
         chunks
+    }
+
+    /// Builds the fetch of the `asked` partitions, from their positions in `mark`.
+    fn fetch_request(&self, asked: &[LedPartition], mark: &Mark, is_retry: bool) -> FetchRequest {
+        let wanted = asked.iter().map(|led| {
+            let position = mark.positions.get(&led.number).copied().unwrap_or_default();
+            let (target, partition) = self.target(*led).read_from(position.offset, FETCH_BYTES);
+            // With the epoch of the last record, the leader reports if its log has diverged.
+            let last_fetched_epoch = position.epoch.map_or(NONE, |(epoch, _)| epoch);
+            (target, FetchPartition { last_fetched_epoch, ..partition })
+        });
+        let mut request = FetchRequest {
+            isolation_level: READ_COMMITTED,
+            max_bytes: FETCH_BYTES,
+            min_bytes: 1,
+            // Only a retry waits: the leader may have to get the records from a disk or store.
+            max_wait_ms: if is_retry { WAIT_MS } else { 0 },
+            ..fetch::request(wanted)
+        };
+
+        // Ask the leader to say where offsets without records end, as after compaction. `gap::ask`
+        // leaves the question out in old versions of Fetch, but a leader that supports tables
+        // speaks a recent one.
+        let any_recent_version = i16::MAX;
+        gap::ask(&mut request, any_recent_version);
+        request
     }
 
     /// Takes the partitions for the next fetch out of the queue. They all have the same leader.

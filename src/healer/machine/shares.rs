@@ -6,12 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_planner::layout::Layout;
 use vltava_protocol::types::NodeId;
 
+/// With a smaller share than this, a broker may be empty by chance.
+const SHARE_MIN: usize = 2;
+
 /// The brokers' replica counts at the previous healer run.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
-    held: BTreeMap<NodeId, usize>,
+    previous_counts: BTreeMap<NodeId, usize>,
     /// The brokers that were down at that run. The replicas that they have lost since were replaced, not given away.
-    down: BTreeSet<NodeId>,
+    previously_down: BTreeSet<NodeId>,
     /// The brokers with too few replicas because these were deliberately moved away. The healer moves none to them
     /// until they restart.
     emptied: BTreeSet<NodeId>,
@@ -23,43 +26,51 @@ fn count(counts: &BTreeMap<NodeId, usize>, id: &NodeId) -> usize {
 }
 
 impl Shares {
-    /// Returns the brokers that accept replicas and have less than half the average replica count,
-    /// except those that were emptied on purpose. Remembers the counts for the next call.
+    /// Returns the brokers that accept replicas and have less than half their *share*, which is the
+    /// average replica count, except those that were emptied on purpose. Returns none if the share
+    /// is below [`SHARE_MIN`]. Remembers the counts, and who is down, for the next call.
     pub(super) fn far_below(&mut self, layout: &Layout) -> Vec<NodeId> {
-        // The number of replicas on each broker.
-        let mut held = BTreeMap::<NodeId, usize>::new();
+        let mut counts = BTreeMap::<NodeId, usize>::new();
         for id in layout.partitions.values().flat_map(|partition| &partition.replicas) {
-            *held.entry(*id).or_default() += 1;
+            *counts.entry(*id).or_default() += 1;
         }
-        let total: usize = held.values().sum();
-        let share = total / layout.brokers.len().max(1);
-        // The replicas that have left the cluster since the last call, as with deleted topics.
-        let deleted = self.held.values().sum::<usize>().saturating_sub(total);
-        let before = std::mem::replace(&mut self.held, held);
+        let share = counts.values().sum::<usize>() / layout.brokers.len().max(1);
 
         let mut low: Vec<_> = layout
             .brokers
             .keys()
             .copied()
             .filter(|id| layout.serves(*id) && !layout.cordoned.contains(id))
-            .filter(|id| count(&self.held, id) * 2 < share.max(1))
+            .filter(|id| count(&counts, id) * 2 < share.max(1))
             .collect();
 
-        // A broker that has lost more replicas than deletions can explain was emptied on purpose,
-        // unless it was down and its replicas were replaced.
+        // Compare with the previous run, and then remember this run in its place.
+        self.update_emptied(&low, &counts);
+        self.previously_down = counts.keys().copied().filter(|id| !layout.serves(*id)).collect();
+        self.previous_counts = counts;
+
+        if share < SHARE_MIN {
+            return Vec::new();
+        }
+        low.retain(|id| !self.emptied.contains(id));
+        low
+    }
+
+    /// Notes which of the brokers that are `low` on replicas were emptied on purpose since the
+    /// previous run, given the current `counts`. Forgets the brokers that are no longer in `low`.
+    fn update_emptied(&mut self, low: &[NodeId], counts: &BTreeMap<NodeId, usize>) {
         self.emptied.retain(|id| low.contains(id));
-        for id in &low {
-            let has_given_away = count(&before, id) > count(&self.held, id) + deleted;
-            if has_given_away && !self.down.contains(id) {
+
+        // The replicas that have left the whole cluster, as with deleted topics.
+        let previous_total: usize = self.previous_counts.values().sum();
+        let deleted = previous_total.saturating_sub(counts.values().sum::<usize>());
+        for id in low {
+            // Even if all deleted replicas were this broker's, any further ones were moved away.
+            // That was on purpose, unless the broker was down and its replicas were replaced.
+            let lost = count(&self.previous_counts, id).saturating_sub(count(counts, id));
+            if lost > deleted && !self.previously_down.contains(id) {
                 self.emptied.insert(*id);
             }
         }
-        // Updated only now, because the loop above needs the brokers that were down at the last
-        // call.
-        self.down = self.held.keys().copied().filter(|id| !layout.serves(*id)).collect();
-
-        // With very few replicas a broker is empty by chance.
-        low.retain(|id| share >= 2 && !self.emptied.contains(id));
-        low
     }
 }

@@ -145,6 +145,30 @@ fn bind_name<'a>(entry: &'a Entry, name: &str) -> Result<&'a str, Failure> {
     }
 }
 
+/// Fails if the entry is missing, is barred, or is not the one that `name` means.
+fn check_may_log_in(entry: &Entry, name: &str) -> Result<(), Failure> {
+    bind_name(entry, name).map(drop)
+}
+
+/// Returns all groups of the user `name`: the `login_groups` that its login has brought, and those
+/// of the `entry` that the directory has found for that name.
+fn combine_groups(name: &str, login_groups: &Groups, entry: &Entry) -> Result<Groups, Failure> {
+    let is_own_entry = entry.distinguished_name.is_some() && entry.name == name;
+    if !is_own_entry {
+        // The user has no entry, or one with another spelling, since the directory ignores case
+        // and spaces. That may be another user, or an attempt to evade a denying ACL. So the user
+        // is only *perhaps in* the entry's groups: they count for denying ACLs, but grant nothing.
+        return Ok(login_groups.clone().perhaps_in(&entry.groups));
+    }
+
+    let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
+    let groups = Groups::new(names).map_err(refusal)?;
+    // A *partial* list may lack groups, and then so may the union. The user is perhaps in any group
+    // at all, so every ACL that denies something to a group applies.
+    let may_lack_groups = login_groups.is_partial() || entry.groups.is_partial();
+    Ok(if may_lack_groups { groups.partial() } else { groups })
+}
+
 async fn in_time<T>(work: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
     match timeout(ASK_MAX, Box::pin(work)).await {
         Ok(outcome) => outcome,
@@ -331,9 +355,8 @@ impl Directory {
             Some(cached) => cached,
             None => {
                 let (entry, password_state) = self.ask(name).await?;
-                // Called only for its error: an unknown or barred user is refused, and is not
-                // cached.
-                bind_name(&entry, name)?;
+                // An unknown or barred user is not cached.
+                check_may_log_in(&entry, name)?;
                 self.store(&entry.name.clone(), (entry, password_state))?
             }
         };
@@ -466,38 +489,20 @@ impl Directory {
     /// Adds the directory's groups to the groups that a user's login has brought. The result has
     /// the lease of the directory's answer, so the login ends when that answer changes.
     ///
-    /// `is_listed` says that the directory has checked the password, so the user must have an
-    /// entry. A user who has logged in by other means need not have one, but must not be barred.
-    pub async fn member(&self, user: Principal, is_listed: bool) -> Result<Member, Failure> {
+    /// The user `must_have_entry` if the directory has checked its password. A user who has logged
+    /// in by other means need not have one, but is refused too if it has a barred one.
+    pub async fn member(&self, user: Principal, must_have_entry: bool) -> Result<Member, Failure> {
         let name = user.name();
         let cached = match self.cached_user(name) {
             Some(cached) => cached,
             None => self.store(name, self.ask(name).await?)?,
         };
         let entry = &cached.entry;
-        if is_listed || entry.bar.is_some() {
-            // Called for its error, if the user is unknown or barred.
-            bind_name(entry, name)?;
+        if must_have_entry || entry.bar.is_some() {
+            check_may_log_in(entry, name)?;
         }
 
-        let login_groups = user.groups();
-        let is_own_entry = entry.distinguished_name.is_some() && entry.name == name;
-        let groups = if is_own_entry {
-            let names: BTreeSet<_> = login_groups.names().chain(entry.groups.names()).collect();
-            let groups = Groups::new(names).map_err(refusal)?;
-            // "Partial" marks a list from which groups may be missing. The user could be in any
-            // group then, so the ACLs that deny something to any group apply.
-            if login_groups.is_partial() || entry.groups.is_partial() {
-                groups.partial()
-            } else {
-                groups
-            }
-        } else {
-            // The user has no entry, or one with another spelling, since the directory ignores case
-            // and spaces. That may be another user, or an attempt to evade a denying ACL. So the
-            // entry's groups count for ACLs that deny, but grant nothing.
-            login_groups.clone().perhaps_in(&entry.groups)
-        };
+        let groups = combine_groups(name, user.groups(), entry)?;
         Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
     }
 

@@ -58,16 +58,10 @@ pub(super) async fn open(
     }
 
     // Read the state. If it covers records that the log has lost, rewind it.
-    //
-    // After an unclean election this leader may already have written new records at the lost
-    // offsets, so the log's end does not reveal the loss. Instead, find out whether the stored
-    // state is older than this leader. If so, it cannot rightly cover any record of this leader.
-    let old_state_epoch =
-        state_epoch_before_unclean_election(node, group, &replica, leader_epoch).await?;
-    let mut stored = read(node, group, &replica, leader_epoch).await?;
+    let (mut stored, is_state_older_than_leader) =
+        read_with_age(node, group, &replica, leader_epoch).await?;
     let view = replica.view().await?;
     let mut to_write_again = Vec::new();
-    let is_state_older_than_leader = old_state_epoch == Some(stored.state_epoch);
     if let Some(end) = find_truncation(&view, leader_epoch, &stored, is_state_older_than_leader) {
         (stored, to_write_again) = rewind(node, group, &replica, stored, end).await?;
     }
@@ -78,7 +72,7 @@ pub(super) async fn open(
         start => start,
     };
     let settings = LiveSettings::default();
-    let (mut machine, letters) =
+    let (mut machine, unfinished_dead_letters) =
         Machine::load(start, &stored.state_batches, &settings.now(node, group)).inspect_err(|_| {
             let batches = stored.state_batches.iter().map(|batch| format!("{}-{}", batch.first_offset, batch.last_offset));
             let batches = in_brackets(batches);
@@ -112,7 +106,8 @@ pub(super) async fn open(
     // Write the ranges again that a rewind has dropped at the share coordinator. That is retried until
     // it succeeds, or accepted records would be delivered again.
     partition.write(&mut partition.state.lock(), Write::without_reply(to_write_again));
-    partition.queue_dead_letters(&mut partition.state.lock(), letters);
+    // Go on with the records that a former leader had begun to write to the dead-letter queue.
+    partition.queue_dead_letters(&mut partition.state.lock(), unfinished_dead_letters);
     Ok(partition)
 }
 
@@ -177,8 +172,28 @@ async fn fence_others(
     Ok(stored.state_epoch == former.state_epoch && !is_behind)
 }
 
-/// The epoch of the state in the share coordinator, if this leader began by an unclean election and has not read it
-/// yet. The log may have other records at its offsets by now.
+/// Reads the state, and tells whether it is known to be older than this leader's unclean election.
+///
+/// After such an election this leader may already have written new records at the lost offsets, so
+/// the log's end does not reveal the loss. But an older state cannot rightly cover those records.
+async fn read_with_age(
+    node: &Dependencies,
+    group: &str,
+    replica: &Replica,
+    leader_epoch: LeaderEpoch,
+) -> Result<(PartitionResult, bool), ErrorCode> {
+    // Ask this first: `read` stores this leader's epoch, which hides who has read the state before.
+    let epoch_before_election =
+        state_epoch_before_unclean_election(node, group, replica, leader_epoch).await?;
+    let stored = read(node, group, replica, leader_epoch).await?;
+    // Another state epoch means that the group's offsets were set between the two requests, so the
+    // state is new.
+    let is_older_than_leader = epoch_before_election == Some(stored.state_epoch);
+    Ok((stored, is_older_than_leader))
+}
+
+/// Returns the state epoch, if this leader began by an unclean election and the state was last read
+/// by an earlier leader. Otherwise returns `None`.
 async fn state_epoch_before_unclean_election(
     node: &Dependencies,
     group: &str,
