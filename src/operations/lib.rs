@@ -8,8 +8,10 @@
 //! * `health/` surveys a cluster, and judges it.
 //! * `why/` explains the lag of a group.
 //! * `undo/` plans an undo, and carries it out.
+//! * `dead_letters/` sends dead letters back to their topics.
 //! * `switch/` moves the clients of one cluster to another.
 
+pub mod dead_letters;
 pub mod health;
 pub mod switch;
 pub mod undo;
