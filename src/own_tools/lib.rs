@@ -14,6 +14,7 @@ mod brokers;
 mod clients;
 pub mod cluster_status;
 mod command;
+mod dead_letters;
 mod declared;
 mod drain;
 mod events;
@@ -44,6 +45,7 @@ pub static TOOLS: &[Command] = &[
     ("profiles", profiles::run),
     ("drain", drain::run),
     ("undo", undo::run),
+    ("dead-letters", dead_letters::run),
     ("rebalance", rebalance::run),
     ("roll", roll::run),
     ("kubernetes", kubernetes::run),

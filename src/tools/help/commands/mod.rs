@@ -60,6 +60,7 @@ pub static ALL: &[Program] = &[
     records::CONSOLE_CONSUMER,
     records::CONSOLE_PRODUCER,
     records::CONSOLE_SHARE_CONSUMER,
+    records::DEAD_LETTERS,
     replicas::DRAIN,
     replicas::LEADER_ELECTION,
     replicas::REASSIGN_PARTITIONS,

@@ -1,6 +1,6 @@
 //! The console producers and consumers.
 
-use super::shared::CLIENT_CONNECTION;
+use super::shared::{CLIENT_CONNECTION, OWN_CONNECTION};
 use crate::help::{Program, Section, opt};
 
 const FORMAT: Section = (
@@ -226,3 +226,36 @@ pub const CONSOLE_SHARE_CONSUMER: Program = Program::new("vltava console-share-c
     ])
     .notes("'vltava help console-consumer' lists the formatter properties. print.delivery=true shows how often a \
             record was delivered.");
+
+pub const DEAD_LETTERS: Program = Program::new("vltava dead-letters",
+    "Shows the dead letters of share groups, and sends their records back to their topics.")
+    .examples(&[
+        ("See what would be sent", "vltava dead-letters -b localhost:9092 dlq.jobs --since 2h"),
+        ("Send it", "vltava dead-letters -b localhost:9092 dlq.jobs --since 2h --execute"),
+    ])
+    .arguments("QUEUE", &[("QUEUE", "The dead-letter topic.")])
+    .options(&[
+        OWN_CONNECTION,
+        ("Choosing letters", &[
+            opt("--topic NAME", "Choose only records that came from this topic."),
+            opt("--group NAME", "Choose only records that this share group has given up on."),
+            opt("--since TIME",
+                "Choose only records that were given up on since this time: an age such as 2h, or \
+                 a time in UTC."),
+            opt("--until TIME", "Choose only records that were given up on until this time."),
+            opt("--find TEXT",
+                "Choose only records that contain this text in the key, the value, a header or the \
+                 reason for giving up, ignoring case."),
+            opt("--again WHICH",
+                "'uncertain' also sends the records whose sending was interrupted. 'all' also \
+                 sends the records that were sent before. Both can double records."),
+        ]),
+        ("Sending", &[
+            opt("--execute", "Send the records. Without this option, they are only shown."),
+            opt("--json", "Print the report as JSON, for programs."),
+        ]),
+    ])
+    .notes("The command notes in the topic QUEUE.sent-back which records it has sent, so a second \
+            run does not send them again.\n\
+            Exit codes: 0 if the chosen records were sent or can be sent, 1 if some cannot, 2 if \
+            the command line is invalid, 3 if the cluster does not answer.");
