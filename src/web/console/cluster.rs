@@ -119,14 +119,19 @@ fn dir_to_json(dir: &DescribeLogDirsResult) -> Value {
     })
 }
 
-/// The actors of this node, for users who may describe the cluster.
-pub(super) async fn actors(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
+/// Whether the user has the permission Describe on the cluster.
+pub(super) async fn may_describe_cluster(cluster: &mut Cluster) -> Result<bool, Fault> {
     let request = DescribeClusterRequest {
         include_cluster_authorized_operations: true,
         ..Default::default()
     };
     let allowed = cluster.ask(&request).await?.cluster_authorized_operations;
-    if allowed & (1 << Operation::Describe.code()) == 0 {
+    Ok(allowed & (1 << Operation::Describe.code()) != 0)
+}
+
+/// The actors of this node, for users who may describe the cluster.
+pub(super) async fn actors(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
+    if !may_describe_cluster(cluster).await? {
         return Err(Fault::denied("The actors are for users who may describe the cluster."));
     }
     Ok(json!({"node": node.id, "tree": node.status.snapshot().to_json()}))

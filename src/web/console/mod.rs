@@ -2,7 +2,8 @@
 //!
 //! A page has no private access to data. Each of its calls becomes requests of Kafka's protocol with the user and the
 //! address of the browser. So the handlers, the authorizer, the quotas and the audit log see them like those of any
-//! other client. Only the past of the plots is sampled by the node (`sampler`), and filtered for each user (`history`).
+//! other client. Only the past of the plots is sampled by the node (`sampler`), and filtered for each user (`history`),
+//! or given only to users who may describe the cluster (`load`).
 //! The pages are part of the program and load nothing from elsewhere.
 //!
 //! ```text
@@ -28,6 +29,15 @@
 //! | `logout` | | `provider`: the page that logs out there too, if there is one |
 //! | `cluster` | | `id`, `controller`, `node`, `brokers`, `quorum` or why there is none |
 //! | `disks` | | `brokers` with their log directories, `topics` with the bytes of all replicas |
+//! | `health` | | as `vltava cluster status --json` |
+//! | `load` | | the `points` of the last hour: `age` in ms, `bytesIn` and `bytesOut` a second, `disks` in percent |
+//! | `reassignments` | | the running `reassignments` with the `sizes` of their replicas, and the `count` of all |
+//! | `tenants` | | `brokers` as `vltava tenants --json`; `missing`: why a broker has no figures |
+//! | `quotas` | | `quotas`, each with its `entity` and its `values` |
+//! | `quota-alter` | `entity`, `values`: null removes a quota | |
+//! | `dead-letter-queues` | | `queues`, and the `prefix` of their names |
+//! | `dead-letter-spans` | `topic` | `spans`: the offsets of the letters in each partition |
+//! | `dead-letter-step` | `order` with `queue`, `filter` and `mode`; `span` | `report`, next `span`, `failure` |
 //! | `healer` | | `lines`: the healer's state and decisions, each with `kind`, `reason` and `detail` |
 //! | `events` | `since`, [`until`, `topic`, `group`, `broker`, `user`] | as `vltava events --json` |
 //! | `actors` | | the actors of this node as a tree |
@@ -91,6 +101,7 @@ mod clients;
 mod cluster;
 mod configs;
 mod counters;
+mod dead_letters;
 mod details;
 mod emptying;
 mod encoding;
@@ -102,9 +113,11 @@ mod groups;
 mod guard;
 mod history;
 mod lag;
+mod load;
 mod messages;
 mod mirrors;
 mod permissions;
+mod reassignments;
 mod records;
 mod reply;
 mod reset;
@@ -118,6 +131,7 @@ mod service;
 mod sessions;
 mod sign_on;
 mod stretch;
+mod tenants;
 mod topics;
 mod transactions;
 mod undo;

@@ -6,9 +6,9 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    clients, cluster as brokers, configs, counters, details, emptying, encoding, groups, messages,
-    mirrors, permissions, reset, rights, schema_changes, schemas, sending, topics, transactions,
-    undo,
+    clients, cluster as brokers, configs, counters, dead_letters, details, emptying, encoding,
+    groups, messages, mirrors, permissions, reassignments, reset, rights, schema_changes, schemas,
+    sending, tenants, topics, transactions, undo,
 };
 use crate::local_registry::Schemas;
 use vltava_client::{Cluster, events};
@@ -30,6 +30,8 @@ pub(super) async fn answer(
         "disks" => brokers::disks(cluster).await,
         "troubles" => brokers::problems(cluster).await,
         "health" => brokers::health(cluster).await,
+        "load" => node.load.points(cluster, &node.clock).await,
+        "reassignments" => reassignments::list(cluster).await,
         "healer" => brokers::healer(cluster).await,
         "events" => Ok(events::json(&events::read(cluster, &read(body)?).await?)),
         "actors" => brokers::actors(cluster, node).await,
@@ -53,6 +55,11 @@ pub(super) async fn answer(
         "message-send-again" => sending::send_again(cluster, &read(body)?, node.clock.now()).await,
         "message-schemas" => encoding::offered(cluster, read(body)?, user_schemas).await,
         "message-sample" => encoding::sample(registry()?, read(body)?).await,
+
+        // Dead letters.
+        "dead-letter-queues" => dead_letters::queues(cluster, node).await,
+        "dead-letter-spans" => dead_letters::spans(cluster, &read(body)?).await,
+        "dead-letter-step" => dead_letters::step(cluster, read(body)?, node.clock.now()).await,
 
         // The schema registry.
         "schemas" => schemas::list(user_schemas).await,
@@ -85,6 +92,11 @@ pub(super) async fn answer(
         "users" => rights::users(cluster).await,
         "user-set" => rights::set_user(cluster, read(body)?).await,
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
+
+        // Tenants and quotas.
+        "tenants" => tenants::list(cluster).await,
+        "quotas" => tenants::quotas(cluster).await,
+        "quota-alter" => tenants::alter_quota(cluster, read(body)?).await,
 
         // Tables, clients and transactions.
         "tables" => Ok(serde_json::json!(vltava_client::tables::list(cluster).await?)),
@@ -119,7 +131,8 @@ pub(super) fn memory(name: &str) -> usize {
     match name {
         "messages" | "message" | "schemas" | "schema" | "schema-check" | "permissions" | "acts"
         | "act-undo" | "masks" | "message-send" | "message-send-again" | "message-schemas"
-        | "message-sample" | "clients" | "tables" | "events" | "group-why" => 24 << 20,
+        | "message-sample" | "clients" | "tables" | "events" | "group-why" | "reassignments"
+        | "dead-letter-step" => 24 << 20,
         _ => 2 << 20,
     }
 }

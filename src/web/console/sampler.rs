@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::counters::{Counters, Offsets, behind, committed};
 use super::history::History;
+use super::load::Load;
 use super::topics::offsets;
 use crate::access::Access;
 use vltava_client::admin::topics::refresh;
@@ -30,12 +31,13 @@ const WATCHED_FOR: Duration = Duration::from_secs(3_600);
 /// The time limit of each question to the brokers.
 const ASKING_MAX: Duration = Duration::from_secs(10);
 
-/// Adds samples to `history` until the console ends. `route` leads to the inter-broker listener.
+/// Adds samples to `history` and `load` until the console ends. `route` leads to the inter-broker listener.
 /// `looked_at` is when a user last asked for a plot.
 pub(super) async fn run(
     access: &Access,
     route: Route,
     history: &RefCell<History>,
+    load: &Load,
     looked_at: &Cell<Option<Instant>>,
 ) -> io::Result<()> {
     let context = access.spec.registry.context();
@@ -48,6 +50,11 @@ pub(super) async fn run(
             if let Some(cluster) = &mut cluster {
                 let (counters, has_lags) = Box::pin(sample(context, cluster)).await;
                 history.borrow_mut().add(context.clock.monotonic(), counters, has_lags);
+                // The load always takes requests, which a single node spares until somebody looks.
+                if context.image().cluster.brokers.len() > 1 || is_watched(looked_at) {
+                    let _ =
+                        timeout(ASKING_MAX, Box::pin(load.sample(cluster, &context.clock))).await;
+                }
             }
         }
         let pause = (began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -60,10 +67,15 @@ pub(super) async fn run(
 async fn wait(pause: Duration, brokers: impl Fn() -> usize, looked_at: &Cell<Option<Instant>>) {
     for pauses in 1.. {
         sleep(pause).await;
-        if pauses >= brokers() || looked_at.get().is_some_and(|time| time.elapsed() < WATCHED_FOR) {
+        if pauses >= brokers() || is_watched(looked_at) {
             break;
         }
     }
+}
+
+/// Whether a user has recently asked for a plot.
+fn is_watched(looked_at: &Cell<Option<Instant>>) -> bool {
+    looked_at.get().is_some_and(|time| time.elapsed() < WATCHED_FOR)
 }
 
 fn inter_broker_client(context: &Context, route: &Route) -> Option<Cluster> {

@@ -15,6 +15,7 @@ use super::beside_kafka::{self, Programs};
 use super::fault::Fault;
 use super::gate::Gate;
 use super::history::History;
+use super::load::Load;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
@@ -57,6 +58,8 @@ pub(super) struct Node {
     pub(super) programs: Programs,
     /// The security of the gate's listener, with its directory server.
     pub(super) users: Option<Users>,
+    /// The past of the brokers' traffic and disks.
+    pub(super) load: Load,
 }
 
 /// Runs the console until its socket fails. `route` is the node's own way to the brokers, which the
@@ -82,7 +85,16 @@ pub async fn serve_console(
         looked_at: Cell::default(),
         // Cookies do not tell ports apart, and one host may run several nodes.
         cookie: format!("vltava-console-{port}"),
-        node: Node { id, status, clock, registry, gate, programs: Programs::default(), users },
+        node: Node {
+            id,
+            status,
+            clock,
+            registry,
+            gate,
+            programs: Programs::default(),
+            users,
+            load: Load::default(),
+        },
     });
 
     // Beside the listener run two endless tasks: one ends old sessions, one samples for the plots.
@@ -92,11 +104,18 @@ pub async fn serve_console(
             service.sessions.forget_old(service.node.clock.monotonic());
         }
     };
+    let sampling = sampler::run(
+        &service.access,
+        route,
+        &service.history,
+        &service.node.load,
+        &service.looked_at,
+    );
     tokio::select! {
-            ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
-            ended = forgetting => ended,
-    ended = sampler::run(&service.access, route, &service.history, &service.looked_at) => ended,
-        }
+        ended = service.access.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
+        ended = forgetting => ended,
+        ended = sampling => ended,
+    }
 }
 
 struct Service {
