@@ -9,16 +9,21 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::groups::topic_name;
-use super::topics::find_topic;
+use super::topics::{UNCOMMITTED, find_topic};
 use vltava_client::Cluster;
+use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::transactions;
 use vltava_client::cluster::CoordinatorKind;
+use vltava_client::offsets::LATEST;
 use vltava_operations::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
 use vltava_protocol::types::{
     Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
 };
 use vltava_protocol::wire::messages::describe_transactions::TransactionState;
 use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+
+/// The isolation level of `read_committed` consumers.
+const COMMITTED: i8 = 1;
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -63,16 +68,13 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
 /// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let open = find_open(cluster).await?;
+    if open.is_empty() {
+        return Ok(json!({"open": []}));
+    }
+
     // The coordinator's state of each producer's transaction.
-    let owners = if open.is_empty() {
-        BTreeMap::new()
-    } else {
-        transactions::find_by_producer_ids(
-            cluster,
-            open.iter().map(|transaction| transaction.producer_id).collect(),
-        )
-        .await?
-    };
+    let producer_ids = open.iter().map(|transaction| transaction.producer_id).collect();
+    let owners = transactions::find_by_producer_ids(cluster, producer_ids).await?;
 
     // A producer that no coordinator lists may only be hidden from this user. Its transaction
     // counts as hanging only if the user may see all transactions.
@@ -99,18 +101,38 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
     Ok(json!({"open": rows.collect::<Vec<_>>()}))
 }
 
-/// The open transactions of all partitions that the user may see.
-async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
-    let mut leaders: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+/// The partitions that the user may see and that may have an open transaction, by their leaders.
+///
+/// A broker describes producers one partition at a time, which is too slow for all partitions of a
+/// large cluster. So this leaves out the partitions in which `read_committed` consumers can read to
+/// the end.
+async fn find_held_back(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Fault> {
+    let mut leader_of = BTreeMap::new();
     for topic in cluster.metadata(None, false).await?.topics {
         for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
             let place = TopicPartition::new(topic_name(&topic), partition.partition_index);
-            leaders.entry(partition.leader_id).or_default().push(place);
+            leader_of.insert(place, partition.leader_id);
         }
     }
+    let stable_ends = known_offsets(cluster, leader_of.keys().cloned(), LATEST, COMMITTED).await?;
+    let ends = known_offsets(cluster, leader_of.keys().cloned(), LATEST, UNCOMMITTED).await?;
 
+    let mut held_back: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    for (place, leader) in leader_of {
+        let is_stable = ends.get(&place).is_some_and(|end| stable_ends.get(&place) == Some(end));
+        if !is_stable {
+            held_back.entry(leader).or_default().push(place);
+        }
+    }
+    Ok(held_back)
+}
+
+/// The open transactions of all partitions that the user may see.
+async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
     let mut open = Vec::new();
-    for (leader, partitions) in leaders {
+    for (leader, partitions) in find_held_back(cluster).await? {
         let request = transactions::producers_request(&partitions);
         for topic in cluster.node(leader).await?.ask(&request).await?.topics {
             for partition in &topic.partitions {
