@@ -432,7 +432,8 @@ def test_lag_names_missing_commits_and_deleted_records_and_is_plotted_at_once(tm
             browser.shows("130\t1 partition without a commit 60 deleted unread")
             browser.screenshot(path.replace("/", "-"))
         browser.open("")
-        until("both plots have lines", lambda: len(browser.driver.find_elements(By.CSS_SELECTOR, ".line")) == 2, 8)
+        plotted = "[aria-label^='Records written'] .line, [aria-label^='Lag of all groups'] .line"
+        until("both plots have lines", lambda: len(browser.driver.find_elements(By.CSS_SELECTOR, plotted)) == 2, 8)
         assert "1\ntopic\n3\npartitions" in browser.text()
         browser.screenshot("overview")
         assert browser.complaints() == []

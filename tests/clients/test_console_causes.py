@@ -65,7 +65,7 @@ def test_the_overview_names_the_cluster_and_its_warnings(page: Browser) -> None:
     page.open("")
     assert page.text(".cluster") == "shop-prod"
     page.shows("deletions are paused", "ul:has(.notice)")
-    for text in "The cluster is healthy.", "1\nbroker\n1\ntopic\n":
+    for text in "The cluster works, but has 1 warning.", "says: well", "1\nbroker\n1\ntopic\n":
         page.shows(text)
 
 

@@ -15,10 +15,13 @@ type Attributes = Record<string, Child | true | ((event: never) => unknown)>;
 type Later = HTMLDivElement & { again(): Promise<void>; refresh(): unknown; ready: Promise<void> };
 type Point = [time: number, value: number | null];
 type KnownPoint = [time: number, value: number];
-type Problem = [kind: string, ...words: Child[]];
 type Control = HTMLInputElement | HTMLSelectElement;
 type Table<Row> = HTMLDivElement & { update(rows: Row[]): void };
-interface Chart { title: string; unit?: string; points: Point[]; second?: boolean; room?: number }
+interface ChartLine { name?: string; points: Point[] }
+interface Chart {
+  title: string; lines: ChartLine[]; room: number;
+  unit?: string; format?: (value: number) => string; unitStep?: number; firstColour?: number;
+}
 interface Column<Row> { title: string; value?: (row: Row) => unknown; show?: (row: Row) => Child; number?: boolean }
 interface TableState { find: string; sort: number; down: boolean; page: number }
 interface TableOptions<Row> {
@@ -57,14 +60,25 @@ interface Cluster { id: string; node: number; brokers: Broker[]; quorum: Quorum 
 interface LogDir {
   path: string; error: string | null; cordoned: boolean; partitions: number; bytes: Long; usable: Long; total: Long;
 }
-interface BrokerDisks { id: number; error?: string; dirs: LogDir[] }
+interface BrokerDisks { id: number; error?: string; dirs?: LogDir[] }
 interface Decision { kind: string; reason: string; detail: string }
+interface Trouble { node: number; code: string; severity: string; why: string; group: string | null }
 interface Health {
+  state: string;
   brokers: { id: number; serves: boolean }[];
   quorum: { voters: { id: number; silent: boolean }[] } | null; lacksController: boolean;
-  troubles: { node: number; severity: string; why: string }[]; unknown: string[];
+  troubles: Trouble[]; unknown: string[];
   findings: { topic: string; state: string }[];
 }
+interface LoadPoint { age: number; bytesIn: number | null; bytesOut: number | null; disks: Record<string, number> }
+interface Reassignment {
+  topic: string; partition: number; leader: number | null; replicas: number[]; adding: number[]; removing: number[];
+  inSync: number[] | null; sizes: Record<number, number> | null;
+}
+interface Tenant { prefix: string; bytes: Long; bytes_max: Long | null; partitions: Long; partitions_max: Long | null }
+/** A tenant on the broker where it uses the most disk space. */
+interface TenantUse extends Tenant { broker: string; isFull: boolean }
+interface Quota { entity: Record<string, string | null>; values: Record<string, number> }
 interface Config {
   name: string; value: string | null; documentation: string | null;
   configType: number; configSource: number; isSensitive: boolean; readOnly: boolean;
@@ -94,6 +108,16 @@ interface Message {
 /** The list that has a record. `sent` takes a dialog that may add one. */
 interface RecordList { topic: string; as: string; sent(sending: Promise<boolean>): void }
 interface Edges { before?: Record<string, Long>; after?: Record<string, Long> }
+
+interface LetterOrder { queue: string; filter: object; mode: "preview" | "send" }
+interface LetterSpan { next: Long; end: Long }
+interface LetterSample {
+  origin: string; timestamp: Long; group: string; reason: string; key: string | null; value: string | null; outcome: string;
+}
+interface LetterReport {
+  outcomes: Record<string, number>; topics: Record<string, number>; withoutHeaders: number; foreign: number;
+  refusal: string | null; samples: LetterSample[];
+}
 
 interface SchemaSettings { level?: string; mode?: string }
 interface SchemaVersion { version: number; id: number; type: string; time: Long | null; deleted: boolean }
@@ -154,6 +178,14 @@ interface Answers {
   "cluster": Cluster;
   "health": Health;
   "disks": { brokers: BrokerDisks[]; topics: Record<string, Long> };
+  "load": { points: LoadPoint[] };
+  "reassignments": { reassignments: Reassignment[]; count: number };
+  "tenants": { brokers: Record<string, Tenant[]>; missing: Texts };
+  "quotas": { quotas: Quota[] };
+  "quota-alter": unknown;
+  "dead-letter-queues": { queues: string[]; prefix: string };
+  "dead-letter-spans": { spans: LetterSpan[] };
+  "dead-letter-step": { report: LetterReport; span: LetterSpan; failure: string | null };
   "healer": { lines?: Decision[]; message?: string };
   "actors": { node: number; tree: Actor };
   "topics": { topics: Topic[] };

@@ -67,6 +67,15 @@ static FILES: &[File] = files! {
     "/tables.js", SCRIPT, "tables.js";
     "/transactions.js", SCRIPT, "transactions.js";
     "/undo.js", SCRIPT, "undo.js";
+    "/sidebar.js", SCRIPT, "sidebar.js";
+    "/icons.js", SCRIPT, "icons.js";
+    "/theme.js", SCRIPT, "theme.js";
+    "/search.js", SCRIPT, "search.js";
+    "/health.js", SCRIPT, "health.js";
+    "/tenants.js", SCRIPT, "tenants.js";
+    "/quotas.js", SCRIPT, "quotas.js";
+    "/reassignments.js", SCRIPT, "reassignments.js";
+    "/dead-letters.js", SCRIPT, "dead-letters.js";
     "/actors.js", SCRIPT, "actors.js";
 };
 

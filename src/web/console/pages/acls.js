@@ -33,7 +33,7 @@ export function patternName({ name, patternType }) {
 
 /** @param {Acl} acl */
 export function permission(acl) {
-  return h("span", { class: acl.permission === "Deny" ? "bad" : "good" }, acl.permission);
+  return h("span", { class: acl.permission === "Deny" ? "tag bad" : "tag good" }, acl.permission);
 }
 
 /** @param {string} value */

@@ -1,7 +1,7 @@
 // The actors of the node that serves this console, as `vltava status` shows them.
 
 import { call } from "./api.js";
-import { every, h, later, panel } from "./dom.js";
+import { every, h, heading, later, panel } from "./dom.js";
 import { count, duration } from "./format.js";
 
 /** @type {Texts} */
@@ -52,7 +52,7 @@ export async function show(main, _, signal) {
     const { node, tree } = await call("actors");
     return [h("p", { class: "faint" }, `Node ${node}`), h("div", { class: "tree" }, h("ul", {}, branch(tree, "")))];
   });
-  main.append(h("h1", {}, "Actors"), panel("", place));
+  main.append(heading("Actors", { text: "The internal tasks of the node that serves this console." }), panel("", place));
   every(5000, signal, place.refresh);
   return place.ready;
 }

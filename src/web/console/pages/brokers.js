@@ -1,7 +1,7 @@
 // Brokers with their disks, the quorum of controllers, and one broker's settings and log levels.
 
 import { call } from "./api.js";
-import { every, h, later, link, panel, tabs } from "./dom.js";
+import { every, h, heading, later, link, panel, tabs } from "./dom.js";
 import { bytes, duration, number, time } from "./format.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
@@ -32,28 +32,36 @@ function quorum({ quorum }) {
 }
 
 /**
- * @param {BrokerDisks} broker
+ * The free space of a log directory, with a bar that shows how full its disk is.
  * @param {LogDir} dir
  */
-function disk(broker, dir) {
-  const free = dir.total > 0 ? Number(dir.usable) / Number(dir.total) : null;
-  const meter = free !== null && h("meter", { min: 0, max: 1, low: FREE_BAD, high: FREE_WARN, optimum: 1, value: free, "aria-label": "Free" });
-  const kind = free !== null && free < FREE_WARN && (free < FREE_BAD ? "bad" : "warn");
-  return h("tr", {}, h("td", { class: "number" }, broker.id),
-    h("td", { class: "text mono" }, dir.path, " ", dir.error && h("span", { class: "bad" }, dir.error), dir.cordoned && h("span", { class: "tag warn" }, "cordoned")),
-    h("td", { class: "number" }, number(dir.partitions)), h("td", { class: "number" }, bytes(dir.bytes)),
-    h("td", { class: "number" }, h("span", { class: kind }, `${bytes(dir.usable)} of ${bytes(dir.total)} `), meter));
+function freeSpace({ usable, total }) {
+  if (total <= 0) return "–";
+  const free = Number(usable) / Number(total);
+  const colour = free < FREE_WARN && (free < FREE_BAD ? "bad" : "warn");
+  return h("div", { class: "usage" },
+    h("span", { class: colour }, `${bytes(usable)} free`, h("span", { class: "faint" }, ` of ${bytes(total)}`)),
+    h("progress", { class: colour, max: 1, value: 1 - free, "aria-hidden": "true" }));
+}
+
+/** @param {LogDir} dir */
+function directory({ path, error, cordoned }) {
+  return [h("span", { class: "mono" }, path), " ", error && h("span", { class: "bad" }, error), cordoned && h("span", { class: "tag warn" }, "cordoned")];
 }
 
 async function disks() {
   const { brokers } = await call("disks");
-  const rows = brokers.flatMap((broker) => (broker.error
-    ? h("tr", {}, h("td", { class: "number" }, broker.id), h("td", { colspan: 4, class: "bad" }, broker.error))
-    : broker.dirs.map((dir) => disk(broker, dir))));
-  /** @type {[string, boolean?][]} */
-  const titles = [["Broker", true], ["Log directory"], ["Partitions", true], ["Size", true], ["Free", true]];
-  const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
-  return h("div", { class: "scroll" }, h("table", { "aria-label": "disks" }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows)));
+  const failures = brokers.filter((broker) => broker.error).map(({ id, error }) => h("p", { class: "callout bad" }, `Broker ${id}: ${error}`));
+  const rows = brokers.flatMap(({ id, dirs = [] }) => dirs.map((dir) => ({ ...dir, broker: id })));
+  /** @type {Column<LogDir & { broker: number }>[]} */
+  const columns = [
+    { title: "Broker", value: (dir) => dir.broker, show: (dir) => `Broker ${dir.broker}` },
+    { title: "Log directory", value: (dir) => dir.path, show: directory },
+    { title: "Partitions", value: (dir) => dir.partitions, number: true },
+    { title: "Size", value: (dir) => dir.bytes, show: (dir) => bytes(dir.bytes), number: true },
+    { title: "Disk", value: (dir) => dir.usable, show: freeSpace },
+  ];
+  return [...failures, table({ label: "disks", columns, rows })];
 }
 
 /**
@@ -85,9 +93,9 @@ async function all() {
     { title: "Address", value: (broker) => `${broker.host}:${broker.port}` },
     { title: "Rack", value: (broker) => broker.rack, show: (broker) => broker.rack ?? "–" },
     { title: "State", value: (broker) => (broker.fenced ? "fenced" : "serves"),
-      show: (broker) => h("span", { class: broker.fenced ? "bad" : "good" }, broker.fenced ? "fenced" : "serves") },
+      show: (broker) => h("span", { class: broker.fenced ? "tag bad" : "tag good" }, broker.fenced ? "fenced" : "serves") },
   ];
-  return [panel("Brokers", table({ label: "brokers", columns, rows: cluster.brokers })), panel("Quorum", quorum(cluster))];
+  return [panel("", table({ label: "brokers", columns, rows: cluster.brokers })), panel("Quorum", quorum(cluster))];
 }
 
 /**
@@ -97,13 +105,13 @@ async function all() {
  */
 export async function show(main, [id, tab = "settings"], signal) {
   if (id) {
-    main.append(h("h1", {}, `Broker ${id}`), tabs(TABS, tab, "brokers", id));
+    main.append(heading(`Broker ${id}`, { above: link("Brokers", "brokers") }), tabs(TABS, tab, "brokers", id));
     const place = later(() => settings(tab === "loggers" ? "loggers" : "broker", id));
     main.append(panel("", place));
     return place.ready;
   }
   const places = [later(all), later(disks), later(healer)];
-  main.append(h("h1", {}, "Brokers"), places[0], panel("Disks", places[1]), panel("Healer", places[2]));
+  main.append(heading("Brokers", { text: "The nodes of the cluster, and their disks." }), places[0], panel("Disks", places[1]), panel("Healer", places[2]));
   every(10_000, signal, () => places.forEach((place) => place.refresh()));
   return Promise.all(places.map((place) => place.ready));
 }

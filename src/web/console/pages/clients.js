@@ -1,7 +1,7 @@
 // The cluster's clients and what each costs; with a topic in the address, its writers and readers.
 
 import { call } from "./api.js";
-import { every, h, later, panel } from "./dom.js";
+import { every, h, heading, later, link, panel } from "./dom.js";
 import { bytes, number, time } from "./format.js";
 import { table } from "./table.js";
 
@@ -32,7 +32,7 @@ const USES = [
 /** @param {string | undefined} topic */
 async function list(topic) {
   const { clients, since, unknownBrokers } = await call("clients", { topic });
-  const missing = Object.entries(unknownBrokers).map(([id, why]) => h("p", { class: "bad" }, `The clients of broker ${id} are missing: ${why}`));
+  const missing = Object.entries(unknownBrokers).map(([id, why]) => h("p", { class: "callout bad" }, `The clients of broker ${id} are missing: ${why}`));
   const columns = [...WHO, ...(topic ? USES : COSTS)];
   const text = topic ? `Uses before ${time(since)} may be missing.` : "Thread is the brokers' work for a client, in percent of one thread.";
   const rows = table({ label: topic ? "clients of the topic" : "clients", columns, rows: clients, sort: topic ? 5 : 8, down: true, empty: "No client is known." });
@@ -47,6 +47,9 @@ async function list(topic) {
 export async function show(main, [topic], signal) {
   const place = later(() => list(topic));
   every(10_000, signal, place.refresh);
-  main.append(h("h1", {}, topic ? `Clients of ${topic}` : "Clients"), panel("", place));
+  const title = topic
+    ? heading(`Clients of ${topic}`, { above: link(topic, "topics", topic) })
+    : heading("Clients", { text: "Who is connected, and what each client costs." });
+  main.append(title, panel("", place));
   return place.ready;
 }

@@ -121,6 +121,29 @@ export function every(ms, signal, work) {
 }
 
 /**
+ * The top of a page: its title, with a link `above` it to the list that it belongs to, a `text` below it, and `actions`
+ * beside it.
+ * @param {string} title
+ * @param {{ above?: Child, text?: Child, actions?: Child }} parts
+ */
+export function heading(title, { above, text, actions } = {}) {
+  return h("div", { class: "heading" },
+    h("div", {},
+      above && h("div", { class: "above" }, above),
+      h("h1", {}, title),
+      text && h("div", { class: "faint" }, text)),
+    actions && h("div", { class: "bar" }, actions));
+}
+
+/**
+ * A node's message, in which the parts between backticks are shown as code.
+ * @param {string} text
+ */
+export function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? h("code", {}, part) : part));
+}
+
+/**
  * A panel with a title.
  * @param {string} title
  * @param {...Child} children

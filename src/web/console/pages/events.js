@@ -1,7 +1,7 @@
 // The history of the cluster, as far as the user may see it.
 
 import { call } from "./api.js";
-import { every, h, keptInAddress, later, panel } from "./dom.js";
+import { every, h, heading, keptInAddress, later, panel, withCode } from "./dom.js";
 import { time, ZONE } from "./format.js";
 import { table } from "./table.js";
 import { integer, moment } from "./typed.js";
@@ -12,8 +12,8 @@ const HOURS = [["1", "Last hour"], ["12", "Last 12 hours"], ["24", "Last day"], 
 const COLUMNS = [
   // Events of one millisecond keep their order.
   { title: `Time (${ZONE})`, value: (event) => event.place, show: (event) => time(event.time).slice(0, 19) },
-  { title: "Kind", value: (event) => event.kind },
-  { title: "Event", value: (event) => event.text, show: (event) => h("span", { class: event.kind === "gap" && "warn" }, event.text) },
+  { title: "Kind", value: (event) => event.kind, show: (event) => h("span", { class: "tag plain" }, event.kind) },
+  { title: "Event", value: (event) => event.text, show: (event) => h("span", { class: event.kind === "gap" && "warn" }, withCode(event.text)) },
 ];
 
 /** @param {Record<string, Control>} controls */
@@ -31,7 +31,7 @@ async function list(controls) {
   const { events, gaps } = await call("events", question(controls));
   const rows = events.map((event, place) => ({ ...event, place }));
   return [
-    ...gaps.map((gap) => h("p", { class: "warn" }, `Gap: ${gap}`)),
+    ...gaps.map((gap) => h("p", { class: "callout warn" }, `Gap: ${gap}`)),
     table({ label: "events", columns: COLUMNS, rows, down: true, empty: "There are no such events that you may see." }),
   ];
 }
@@ -65,6 +65,6 @@ export async function show(main, _path, signal) {
 
   const form = h("form", { class: "bar", onsubmit: filter }, Object.values(controls), h("button", { class: "main" }, "Filter"));
   every(10_000, signal, () => place.refresh());
-  main.append(h("h1", {}, "Events"), panel("", form, place));
+  main.append(heading("Events", { text: "What has happened in the cluster, and who did it." }), panel("", form, place));
   return place.ready;
 }

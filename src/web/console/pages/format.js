@@ -198,3 +198,11 @@ export function preview(piece, as) {
   const line = text?.replace(/[\r\n]\s*/g, " ") ?? [...data].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
   return data.length < piece.size ? `${line}…` : line;
 }
+
+/**
+ * Gives a node's remark a capital letter and a full stop.
+ * @param {string} remark
+ */
+export function sentence(remark) {
+  return `${remark.charAt(0).toUpperCase()}${remark.slice(1)}.`;
+}

@@ -4,7 +4,7 @@ import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { details, keepFresh } from "./details.js";
 import { ask } from "./dialog.js";
-import { every, h, later, link, note, panel, to } from "./dom.js";
+import { every, h, heading, later, link, note, panel, to } from "./dom.js";
 import { number } from "./format.js";
 import { stringify } from "./json.js";
 import { gapsColumn, gapsNotes } from "./lag.js";
@@ -24,7 +24,7 @@ const ALL_TOPICS = "all topics";
  */
 function state(text, lag, cause) {
   const kind = { stable: cause ? "warn" : "good", empty: /** @type {Long} */ (lag) > 0 ? "warn" : "faint" }[text.toLowerCase()];
-  return h("span", { class: kind ?? "warn" }, text);
+  return h("span", { class: `tag ${kind ?? "warn"}` }, text);
 }
 
 /** @param {AbortSignal} signal */
@@ -167,13 +167,13 @@ async function describe(name) {
 export async function show(main, [name], signal) {
   if (!name) {
     const place = later(() => list(signal));
-    main.append(h("h1", {}, "Groups"), h("section", { class: "panel" }, place));
+    main.append(heading("Groups", { text: "Who consumes, how far behind they are, and why." }), h("section", { class: "panel" }, place));
     return place.ready;
   }
   const [place, plot] = [later(() => describe(name)), h("div")];
-  main.append(h("h1", {}, name), place, plot);
+  main.append(heading(name, { above: link("Groups", "groups") }), place, plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Lag", unit: " records", points: samples.levels(`lag:${name}`), second: true, room: plot.clientWidth })), `lag:${name}`);
+    chart({ title: "Lag", unit: " records", lines: [{ points: samples.levels(`lag:${name}`) }], firstColour: 2, room: plot.clientWidth })), `lag:${name}`);
   every(10_000, signal, place.refresh);
   return place.ready;
 }

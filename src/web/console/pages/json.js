@@ -12,6 +12,9 @@ const DEPTH_MAX = 64;
  * @param {string} text
  */
 export function parse(text) {
+  // Going through the tokens of a long list takes far longer than parsing it.
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+
   /** @param {string} token */
   const isLarge = (token) => /^-?\d{16,}$/.test(token) && !Number.isSafeInteger(Number(token));
   const marked = text.replace(TOKEN, (token) => (isLarge(token) ? `"${MARK}${token}"` : token));

@@ -38,9 +38,9 @@ export function gapsNotes(offsets) {
   const overtaken = offsets.filter((row) => (row.deleted ?? 0) > 0);
   const deleted = overtaken.reduce((sum, row) => sum + Number(row.deleted), 0);
   return [
-    uncommitted.length > 0 && h("p", { class: "warn" }, `The group has no commit in ${names(uncommitted)}. All records there `
+    uncommitted.length > 0 && h("p", { class: "callout warn" }, `The group has no commit in ${names(uncommitted)}. All records there `
       + "count as lag, but a consumer with auto.offset.reset=latest skips them."),
-    deleted > 0 && h("p", { class: "bad" }, `Retention or a command has deleted ${count(deleted, "record")} of ${names(overtaken)} `
+    deleted > 0 && h("p", { class: "callout bad" }, `Retention or a command has deleted ${count(deleted, "record")} of ${names(overtaken)} `
       + "before the group read them. They do not count as lag."),
   ];
 }

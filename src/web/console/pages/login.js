@@ -38,7 +38,7 @@ export function showLogin(main, { passwords, tokens, signOn }, notice, entered) 
   ];
   document.title = "Log in · Vltava";
   main.replaceChildren(
-    h("form", { class: "panel login", onsubmit: send }, h("h1", {}, "Vltava"),
+    h("form", { class: "panel login", onsubmit: send }, h("img", { src: "./icon.svg", alt: "" }), h("h1", {}, "Vltava"),
       h("div", { class: "fields" }, provider, ...fields, message, button)),
   );
   (provider || (passwords ? user : token)).focus();

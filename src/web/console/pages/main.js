@@ -1,30 +1,11 @@
-// The frame of the console: who has logged in, the menu, and which page the address names.
+// The frame of the console: who has logged in, and which page the address names.
 
 import { events, call, session } from "./api.js";
-import { fault, h, note, to } from "./dom.js";
+import { fault, h, note } from "./dom.js";
 import { showLogin } from "./login.js";
 import * as samples from "./samples.js";
+import { hideSidebar, markCurrent, PAGES, showSidebar } from "./sidebar.js";
 import { finishSignOn } from "./sign-on.js";
-
-/**
- * The pages by the first part of the address. Each module has `show(main, path, signal)`.
- * @type {Record<string, string[]>}
- */
-const PAGES = {
-  "": ["Overview", "./overview.js"],
-  events: ["Events", "./events.js"],
-  topics: ["Topics", "./topics.js"],
-  schemas: ["Schemas", "./schemas.js"],
-  tables: ["Tables", "./tables.js"],
-  groups: ["Groups", "./groups.js"],
-  brokers: ["Brokers", "./brokers.js"],
-  clients: ["Clients", "./clients.js"],
-  security: ["Security", "./security.js"],
-  transactions: ["Transactions", "./transactions.js"],
-  undo: ["Undo", "./undo.js"],
-  mirrors: ["Mirrors", "./mirrors.js"],
-  actors: ["Actors", "./actors.js"],
-};
 
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 let left = new AbortController();
@@ -34,19 +15,16 @@ let left = new AbortController();
  */
 let known = /** @type {any} */ (null);
 
-/** @param {string} current */
-function header(current) {
-  /** @param {[string, string[]]} page */
-  const entry = ([path, [title]]) =>
-    h("a", { href: to(path), "aria-current": path === current && "page" }, title);
-  const user = known.login && [h("span", {}, known.user), h("button", { onclick: logOut }, "Log out")];
-  const brand = h("a", { class: "brand", href: "#/" }, h("img", { src: "./icon.svg", alt: "" }), "Vltava");
-  /** @type {HTMLElement} */ (document.getElementById("top")).replaceChildren(
-    brand,
-    h("span", { class: "cluster tag", title: `Cluster ${known.cluster}` }, known.cluster),
-    h("nav", { "aria-label": "Pages" }, Object.entries(PAGES).map(entry)),
-    h("div", { class: "user" }, user, h("span", { title: "version" }, known.version)),
-  );
+/** Shows the sidebar and the page of the address, for the user who has logged in. */
+function enter() {
+  showSidebar(known, { search, logOut });
+  return open();
+}
+
+/** Opens the search for anything, unless a dialog is open. */
+async function search() {
+  const { openSearch } = await import("./search.js");
+  if (known?.token && !document.querySelector("dialog[open]")) openSearch();
 }
 
 async function logOut() {
@@ -69,10 +47,10 @@ function askForLogin(notice) {
   known.token = null;
   leave();
   samples.stop();
-  /** @type {HTMLElement} */ (document.getElementById("top")).replaceChildren();
+  hideSidebar();
   showLogin(main, known, notice, (session) => {
     known = session;
-    open();
+    enter();
   });
 }
 
@@ -88,28 +66,24 @@ function decoded(part) {
   }
 }
 
-/**
- * The page that the address names, and the rest of the address.
- * @returns {[string, string[]]}
- */
+/** The page that the address names, or else the overview, and the rest of the address. */
 function place() {
   const [first, ...path] = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decoded);
-  return [Object.hasOwn(PAGES, first) ? first : "", path];
+  return { page: PAGES.find((page) => page.path === first) ?? PAGES[0], path };
 }
 
 /** Shows that page. */
 async function open() {
   leave();
   const leaving = (left = new AbortController());
-  const [name, path] = place();
-  const [title, file] = PAGES[name];
-  document.title = [...path.slice(0, 1), title, "Vltava"].join(" · ");
-  header(name);
+  const { page, path } = place();
+  document.title = [...path.slice(0, 1), page.title, "Vltava"].join(" · ");
+  markCurrent(page);
   try {
-    const page = await import(file);
+    const { show } = await import(page.file);
     if (leaving.signal.aborted) return;
     main.replaceChildren();
-    await page.show(main, path, leaving.signal);
+    await show(main, path, leaving.signal);
   } catch (/** @type {any} */ error) {
     if (!leaving.signal.aborted) main.append(fault(error));
   }
@@ -121,14 +95,18 @@ async function open() {
   main.focus();
 });
 
+// Ctrl+K searches the cluster. So does "/", unless the page has a search of its own.
 document.addEventListener("keydown", (event) => {
+  const hasModifier = event.ctrlKey || event.metaKey;
   const isTyping = /** @type {Element} */ (event.target).closest("input, textarea, select, dialog");
+  const isSlash = event.key === "/" && !isTyping && !hasModifier;
+  if (!isSlash && !(event.key === "k" && hasModifier)) return;
+  event.preventDefault();
+
   /** @type {HTMLElement | null} */
-  const search = main.querySelector("[data-search]");
-  if (event.key === "/" && !isTyping && !event.ctrlKey && !event.metaKey && search) {
-    event.preventDefault();
-    search.focus();
-  }
+  const pageSearch = main.querySelector("[data-search]:not([hidden])");
+  if (isSlash && pageSearch) pageSearch.focus();
+  else search();
 });
 
 // The session is over. Where nobody logs in, the node has started again, perhaps with other pages.
@@ -138,10 +116,10 @@ window.addEventListener("hashchange", () => known?.token && open());
 
 try {
   // The page is fetched while the node tells who has logged in. Its errors come again when it is shown.
-  import(PAGES[place()[0]][1]).catch(() => {});
+  import(place().page.file).catch(() => {});
   let failure;
   known = (await finishSignOn().catch((error) => void (failure = fault(error)))) ?? (await session());
-  if (known.token) await open();
+  if (known.token) await enter();
   else askForLogin(failure);
 } catch (/** @type {any} */ error) {
   main.append(fault(error));

@@ -35,6 +35,18 @@ function byTime(a, b) {
 }
 
 /**
+ * Finds where a list of several partitions stops being complete. Each partition gives the same number of records, so
+ * those of a busy one cover a shorter time. Returns the index of the first record that may have unlisted records
+ * before it, or the list's length.
+ * @param {Message[]} records in the order of the list
+ * @param {number[]} unfinished the partitions that have further records in the list's direction
+ */
+function completeLength(records, unfinished) {
+  const lastIndexes = new Map(records.map((record, index) => [record.partition, index]));
+  return Math.min(records.length, ...unfinished.map((partition) => (lastIndexes.get(partition) ?? records.length) + 1));
+}
+
+/**
  * Reads the oldest records again whose transactions were undecided. Returns whether one of them is decided now.
  * @param {string} topic
  * @param {Message[]} records
@@ -85,6 +97,15 @@ export async function messages(topic, signal) {
     if (from.value !== "time" || time.value) begin();
   }
 
+  /** The partitions that have records beyond the end of the list. */
+  function unfinishedPartitions() {
+    /** @param {Partition} one */
+    const hasOlder = ({ partition, begin }) => begin !== null && (edges.before?.[partition] ?? begin) > begin;
+    /** @param {Partition} one */
+    const hasNewer = ({ partition, end }) => end !== null && (edges.after?.[partition] ?? end) < end;
+    return partitions.filter(from.value === "newest" ? hasOlder : hasNewer).map((one) => one.partition);
+  }
+
   /**
    * Newest first, except where the reader has chosen a beginning.
    * @param {Message[]} found
@@ -92,7 +113,14 @@ export async function messages(topic, signal) {
   function show(found) {
     const sign = from.value === "newest" ? -1 : 1;
     records = found.sort((a, b) => sign * byTime(a, b));
-    body.replaceChildren(...records.flatMap((record) => rows({ topic, as: as.value, sent }, record)));
+    const listed = records.map((record) => rows({ topic, as: as.value, sent }, record));
+
+    const complete = live.checked ? records.length : completeLength(records, unfinishedPartitions());
+    if (complete < records.length) {
+      const text = `From here on, records of busier partitions are left out. "${sign < 0 ? "Older" : "Newer"}" shows them.`;
+      listed.splice(complete, 0, [h("tr", { class: "gap" }, h("td", { colspan: 5 }, text))]);
+    }
+    body.replaceChildren(...listed.flat());
     if (records.length === 0) body.append(h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here.")));
   }
 

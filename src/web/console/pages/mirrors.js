@@ -2,8 +2,8 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { every, h, later, link, note, panel } from "./dom.js";
-import { duration, number, time } from "./format.js";
+import { every, h, heading, later, link, note, panel } from "./dom.js";
+import { duration, number, sentence, time } from "./format.js";
 import { table } from "./table.js";
 
 /**
@@ -89,7 +89,7 @@ function remark(one) {
  * @param {MirrorSync} copier
  */
 function rounds(name, copier) {
-  if (copier.error) return h("p", { class: "bad" }, `The state of the sync is unknown: ${copier.error}`);
+  if (copier.error) return h("p", { class: "callout bad" }, `The state of the sync is unknown: ${copier.error}`);
   /** @type {Column<SyncRound>[]} */
   const columns = [
     { title: "Sync", value: (one) => one.part },
@@ -110,7 +110,7 @@ function mirror({ name, source, copier, topics }, again) {
   /** @type {Column<MirrorTopic>[]} */
   const ofTopics = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
-    { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) && "bad" }, states(one)) },
+    { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) ? "tag bad" : "tag plain" }, states(one)) },
     { title: "Writes go to", value: (one) => one.writers },
     { title: "Lag", value: lag, number: true },
     { title: "Behind by", value: lagMs, show: (one) => span(lagMs(one)), number: true },
@@ -138,7 +138,7 @@ function mirror({ name, source, copier, topics }, again) {
 async function list(again) {
   const { mirrors, notes } = await call("mirrors");
   const none = "This cluster mirrors no other. The command vltava cluster-mirrors creates a link and starts its topics.";
-  const state = notes.length > 0 && panel("Switch", notes.map((text) => h("p", {}, `${text[0].toUpperCase()}${text.slice(1)}.`)));
+  const state = notes.length > 0 && panel("Switch", notes.map((text) => h("p", {}, sentence(text))));
   if (mirrors.length === 0) return h("div", {}, state, panel("", h("p", { class: "faint" }, none)));
   return h("div", {}, state, mirrors.map((one) => mirror(one, again)));
 }
@@ -152,6 +152,6 @@ export async function show(main, _path, signal) {
   /** @type {Later} */
   const place = later(() => list(() => place.again()));
   every(10_000, signal, place.refresh);
-  main.append(h("h1", {}, "Mirrors"), place);
+  main.append(heading("Mirrors", { text: "Topics that are copied from other clusters." }), place);
   return place.ready;
 }

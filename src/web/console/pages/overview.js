@@ -2,109 +2,104 @@
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
-import { every, h, later, link, panel } from "./dom.js";
-import { count, duration, isInternal, number } from "./format.js";
+import { every, h, heading, later, link, panel, to } from "./dom.js";
+import { bytes, isInternal, number } from "./format.js";
+import { healthPanel } from "./health.js";
 import * as samples from "./samples.js";
+import { loadTenants } from "./tenants.js";
 
-/** A mirror that is further behind is named, as by `vltava cluster status`. */
-const LAGGING_MS = 60_000;
-/** The style of a warning that leaves the cluster healthy. */
-const NOTICE = "warn notice";
-/** The states of partitions, each with its style and its words. */
-const LACKS = [
-  ["offline", "bad", "without a leader"],
-  ["under min.insync.replicas", "bad", "with fewer replicas in sync than min.insync.replicas"],
-  ["under-replicated", "warn", "with replicas that lag"],
-];
+/** How many topics and groups the rankings have. */
+const RANKED_MAX = 5;
 
 /**
- * The topics of a link that have failed or lag, and the first part of its sync that fails.
- * @param {Mirror} mirror
+ * A figure that leads to its page.
+ * @param {string | number | undefined} value
+ * @param {string} noun in the singular
+ * @param {string} page
  */
-function mirrorProblems({ name, copier, topics }) {
-  const live = topics.filter((topic) => topic.phase !== "stopped");
-  /** @type {Problem[]} */
-  const found = [];
-  /**
-   * @param {string} kind
-   * @param {string} text
-   */
-  const add = (kind, text) => found.push([kind, link(`Mirror ${name}`, "mirrors"), `: ${text}`]);
-  for (const { topic, phase, partitions } of live) {
-    const failed = partitions.find((one) => one.state === "FAILED");
-    const behind = partitions.reduce((most, one) => Math.max(most, Number(one.lagMs)), 0);
-    if (failed) add("bad", `${topic}-${failed.partition} has failed. ${failed.problem ?? ""}`);
-    else if (behind >= LAGGING_MS && phase !== "paused") add("warn", `${topic} is ${duration(behind)} behind.`);
-  }
-  const failing = live.length > 0 && copier.parts?.find((one) => one.problem);
-  if (failing) add("warn", `its sync fails for ${failing.part}. ${failing.problem}`);
-  return found;
+function card(value, noun, page) {
+  return h("a", { class: "card", href: to(page) },
+    h("strong", {}, typeof value === "string" ? value : number(value)),
+    h("span", {}, value === 1 ? noun : `${noun}s`));
 }
 
-/**
- * What is wrong or unknown, as sentences with links. The verdicts are those of `vltava cluster status`.
- * @param {Health} report
- */
-function problems(report) {
-  /** @param {number} id */
-  const node = (id) => (report.brokers.some((one) => one.id === id) ? link(`Broker ${id}`, "brokers", id) : `Controller ${id}`);
-  /** @type {Map<string, Problem>} */
-  const troubles = new Map();
-  for (const { node: id, severity, why } of report.troubles) {
-    // What several nodes report is said once.
-    if (troubles.has(why)) troubles.get(why)?.splice(-1, 0, ", ", node(id));
-    else troubles.set(why, [{ failing: "bad", notice: NOTICE }[severity] ?? "warn", node(id), `: ${why}.`]);
-  }
-  const found = [...troubles.values()];
-  for (const why of report.unknown) found.push(["warn", `Unknown: ${why}.`]);
-  for (const { id } of report.brokers.filter((broker) => !broker.serves)) found.push(["bad", node(id), " does not serve."]);
-  for (const { id } of report.quorum?.voters.filter((voter) => voter.silent) ?? []) found.push(["bad", `Controller ${id} is silent.`]);
-  if (report.lacksController) found.push(["bad", "The controllers have no leader."]);
-  for (const [state, kind, words] of LACKS) {
-    /** @type {Map<string, number>} */
-    const topics = new Map();
-    for (const { topic } of report.findings.filter((one) => one.state === state)) topics.set(topic, (topics.get(topic) ?? 0) + 1);
-    for (const [topic, partitions] of topics) found.push([kind, link(topic, "topics", topic), ` has ${count(partitions, "partition")} ${words}.`]);
-  }
-  return found;
-}
-
-/**
- * @param {Error} error
- * @returns {Problem[]}
- */
-function unknown(error) {
-  return [["warn", `Unknown: ${error.message}`]];
-}
-
-/** @param {Problem[]} found */
-function health(found) {
-  if (found.length === 0) return h("p", { class: "good" }, "The cluster is healthy.");
-  const shown = found.slice(0, 20).map(([kind, ...words]) => h("li", { class: kind }, ...words));
-  const rest = found.length > 20 && h("li", {}, `and ${number(found.length - 20)} more`);
-  return h("ul", {}, shown, rest);
-}
-
+/** The cluster's health and size. A part that the reader may not see is left out. */
 async function summary() {
-  const [cluster, { topics }, groups, found, { mirrors }] = await Promise.all([
-    call("cluster"), call("topics"), call("groups").catch(() => null), call("health").then(problems, unknown),
-    call("mirrors").catch(() => ({ mirrors: [] }))]);
+  const [cluster, { topics }, groups, report, { mirrors }, { tenants }] = await Promise.all([
+    call("cluster"),
+    call("topics"),
+    call("groups").catch(() => null),
+    call("health").catch((/** @type {Error} */ error) => error),
+    call("mirrors").catch(() => ({ mirrors: [] })),
+    loadTenants().catch(() => ({ tenants: [] })),
+  ]);
+
   const visible = topics.filter((topic) => !isInternal(topic));
   const partitions = visible.reduce((sum, topic) => sum + topic.partitions, 0);
-  /**
-   * @param {string | number | undefined} value
-   * @param {string} title
-   */
-  const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, value === 1 ? title.slice(0, -1) : title));
-  const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
-  const warnings = found.filter(([kind]) => kind === NOTICE);
+  const registered = cluster.brokers.length;
+  const serving = cluster.brokers.filter((broker) => !broker.fenced).length;
   return [
-    panel("Health", health([...found.filter(([kind]) => kind !== NOTICE), ...mirrors.flatMap(mirrorProblems)])),
-    warnings.length > 0 && panel("Warnings", health(warnings)),
+    healthPanel(report, { topics: new Set(topics.map((topic) => topic.name)), mirrors, tenants }),
     h("div", { class: "cards" },
-      card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
-      card(partitions, "partitions"), card(groups?.groups.length, "groups")),
-    h("p", { class: "faint" }, "Cluster ", h("code", {}, cluster.id), `, seen from node ${cluster.node}`),
+      card(serving < registered ? `${serving} of ${registered}` : registered, "broker", "brokers"),
+      card(visible.length, "topic", "topics"),
+      card(partitions, "partition", "topics"),
+      card(groups?.groups.length, "group", "groups")),
+  ];
+}
+
+/**
+ * The charts of the brokers' traffic and disks.
+ * @param {LoadPoint[]} load
+ * @param {number} receivedAt the time from which the points' ages count
+ * @param {number} room
+ */
+function loadCharts(load, receivedAt, room) {
+  /**
+   * @param {string} name
+   * @param {LoadPoint[]} points
+   * @param {(point: LoadPoint) => Maybe<number>} value
+   * @returns {ChartLine}
+   */
+  const line = (name, points, value) => ({ name, points: points.map((point) => [receivedAt - point.age, value(point) ?? null]) });
+
+  // The first point has no rates, because no point comes before it.
+  const withRates = load.slice(1);
+  const traffic = [line("in", withRates, (point) => point.bytesIn), line("out", withRates, (point) => point.bytesOut)];
+
+  // The legend names only the first lines, so the fullest disks come first.
+  const fullestFirst = Object.entries(load.at(-1)?.disks ?? {}).sort(([, a], [, b]) => b - a);
+  const disks = fullestFirst.map(([broker]) => line(`#${broker}`, load, (point) => point.disks[broker]));
+
+  return [
+    chart({ title: "Bytes of clients", lines: traffic, unit: "/s", format: bytes, unitStep: 1024, room }),
+    chart({ title: "Disks in use", lines: disks, format: (percent) => `${number(percent)} %`, room }),
+  ];
+}
+
+/**
+ * A panel with the highest of some `figures`, each with a bar and a link into `page`.
+ * @param {{ title: string, page: string, unit: string, empty: string }} labels
+ * @param {Maybe<{ name: string, value: number }[]>} figures missing while they are being measured
+ */
+function ranking({ title, page, unit, empty }, figures) {
+  if (!figures) return panel(title, h("p", { class: "faint" }, "Measuring …"));
+  const highest = figures.filter(({ value }) => value > 0).sort((a, b) => b.value - a.value).slice(0, RANKED_MAX);
+  if (highest.length === 0) return panel(title, h("p", { class: "faint" }, empty));
+
+  const items = highest.map(({ name, value }) => h("li", {},
+    link(name, page, name),
+    h("progress", { max: highest[0].value, value, "aria-hidden": "true" }),
+    h("span", {}, number(value), h("span", { class: "faint" }, unit))));
+  return panel(title, h("ol", { class: "ranking" }, items));
+}
+
+/** The topics that get the most records, and the groups with the most lag. */
+function rankings() {
+  const rates = samples.topicRates()?.filter(({ name }) => !name.startsWith("_"));
+  return [
+    ranking({ title: "Busiest topics", page: "topics", unit: " records/s", empty: "No records are being written." }, rates),
+    ranking({ title: "Groups with the most lag", page: "groups", unit: " records", empty: "No group is behind." }, samples.groupLags()),
   ];
 }
 
@@ -116,11 +111,42 @@ async function summary() {
 export async function show(main, _, signal) {
   const facts = later(summary);
   const charts = h("div", { class: "pair" });
-  main.append(h("h1", {}, "Overview"), facts, charts);
-  samples.watch(signal, () => charts.replaceChildren(
-    chart({ title: "Records written", unit: " a second", points: samples.rates("records") }),
-    chart({ title: "Lag of all groups", unit: " records", points: samples.levels("lag"), second: true }),
-  ), "records", "lag");
+  const ranked = h("div", { class: "pair" });
+  const source = later(async () => {
+    const { id, node } = await call("cluster");
+    return h("p", { class: "faint" }, "Cluster ", h("code", {}, id), `, seen from node ${node}`);
+  }, "");
+  main.append(heading("Overview"), facts, charts, ranked, source);
+
+  /**
+   * Null for a reader who may not describe the cluster.
+   * @type {{ points: LoadPoint[], receivedAt: number } | null}
+   */
+  let load = null;
+
+  function draw() {
+    // The style decides how many charts stand side by side.
+    const room = parseFloat(getComputedStyle(charts).gridTemplateColumns) || charts.clientWidth;
+    const [traffic, disks] = load ? loadCharts(load.points, load.receivedAt, room) : [];
+    const lag = chart({ title: "Lag of all groups", unit: " records", lines: [{ points: samples.levels("lag") }], firstColour: 2, room });
+    const records = chart({ title: "Records written", unit: " a second", lines: [{ points: samples.rates("records") }], room });
+    charts.replaceChildren(...[traffic, records, lag, disks].filter((one) => one !== undefined));
+  }
+
+  async function refreshLoad() {
+    try {
+      load = { points: (await call("load")).points, receivedAt: Date.now() };
+    } catch {
+      load = null;
+    }
+    draw();
+  }
+
+  samples.watch(signal, () => {
+    draw();
+    ranked.replaceChildren(...rankings());
+  }, "records", "lag");
   every(10_000, signal, facts.refresh);
-  await facts.ready;
+  every(10_000, signal, refreshLoad);
+  await Promise.all([facts.ready, refreshLoad()]);
 }

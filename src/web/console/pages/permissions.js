@@ -55,7 +55,7 @@ function resources({ resources, isCut, allowsEveryone }) {
   ];
   const rows = resources.filter((row) => row.decisions.some((one) => one.hasAcl));
   return panel("Resources", table({ label: "permissions", columns, rows, empty: "No ACL applies." }),
-    isCut && h("p", { class: "warn" }, "There are more resources than this list has. Ask for one by its name."),
+    isCut && h("p", { class: "callout warn" }, "There are more resources than this list has. Ask for one by its name."),
     h("p", { class: "faint" }, "A row for * or a prefix holds for names without a row of their own. ",
       allowsEveryone ? "Resources without any ACL are open to everybody." : "Everything else is denied."));
 }
@@ -68,12 +68,12 @@ async function answer({ principal, groups, host, resourceType, name }) {
   });
   const roles = found.roles.map(({ role, through }) => [principalLink(role), through !== found.principal && ` (through ${through})`]);
   const facts = panel(found.principal,
-    found.refusal && h("p", { class: "bad" }, `The directory refuses each login: ${found.refusal}.`),
+    found.refusal && h("p", { class: "callout bad" }, `The directory refuses each login: ${found.refusal}.`),
     found.isSuperUser && h("p", { class: "good" }, "It is one of super.users, and may do everything."),
     h("p", {}, "Groups: ", listed(found.groups.map((one) => principalLink(`Group:${one}`)))),
-    found.hasUnknownGroups && h("p", { class: "warn" }, "The directory spells this name differently, so the denials of all groups apply."),
+    found.hasUnknownGroups && h("p", { class: "callout warn" }, "The directory spells this name differently, so the denials of all groups apply."),
     h("p", {}, "Roles: ", listed(roles)),
-    !host && found.hosts.length > 0 && h("p", { class: "warn" }, `Some ACLs apply only from ${found.hosts.join(", ")}. Name a host to count them.`));
+    !host && found.hosts.length > 0 && h("p", { class: "callout warn" }, `Some ACLs apply only from ${found.hosts.join(", ")}. Name a host to count them.`));
   return [facts, resourceType ? operations(found.resources[0]) : !found.isSuperUser && resources(found)];
 }
 
@@ -109,7 +109,7 @@ export async function permissions(principal) {
   }
   const form = h("form", { class: "fields row", onsubmit: send },
     field("principal", "User, group or role", "User:alice"),
-    field("groups", "Groups of its login", "from a token, with commas"),
+    field("groups", "Groups of its login", "with commas"),
     field("host", "From the host", "an IP address"),
     h("label", {}, "Resource", h("select", { name: "resourceType", value: asked.resourceType }, kinds)),
     field("name", "Name of the resource", ""),

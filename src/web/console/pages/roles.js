@@ -123,6 +123,6 @@ function one(kind, principal, { acls, presets }, changed) {
 export async function principals(kind, name, changed) {
   const { acls, presets, hasGroups, policy } = await call("acls");
   if (!acls) return panel("", noAcls(policy));
-  const off = !hasGroups && h("p", { class: "warn" }, "Groups and roles have no effect: this broker lacks authorizer.groups.enable=true.");
+  const off = !hasGroups && h("p", { class: "callout warn" }, "Groups and roles have no effect: this broker lacks authorizer.groups.enable=true.");
   return [off, name ? one(kind, `${kind}:${name}`, { acls, presets }, changed) : list(kind, acls, changed)].flat();
 }

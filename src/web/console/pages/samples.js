@@ -27,6 +27,11 @@ const past = new Map();
 let latestGaps = {};
 /** @type {Counters["groups"]} */
 let latestLags = {};
+/**
+ * The last two samples of all topics' counters, the older first. `series` has room for only some of the topics.
+ * @type {{ at: number, topics: Counters["topics"] }[]}
+ */
+let latestCounts = [];
 /** @type {Set<Action>} */
 const watchers = new Set();
 /**
@@ -53,6 +58,7 @@ function sum(values) {
  */
 function add(at, { topics, groups, gaps }) {
   [latestGaps, latestLags] = [gaps, groups];
+  latestCounts = [...latestCounts.slice(-1), { at, topics }];
   /** @type {[string, number | null][]} */
   const lags = Object.entries(groups).filter(([, lags]) => Object.keys(lags).length > 0)
     .map(([group, lags]) => [`lag:${group}`, sum(lags)]);
@@ -100,6 +106,7 @@ export function start() {
 /** Forgets everything: another user may see other things. */
 export function stop() {
   [current, times, series, latestGaps, latestLags] = [null, [], new Map(), {}, {}];
+  latestCounts = [];
   past.clear();
 }
 
@@ -112,6 +119,8 @@ export function stop() {
 export function watch(signal, show, ...plotted) {
   watchers.add(show);
   signal.addEventListener("abort", () => watchers.delete(show));
+  // A plot is drawn for the width that it has.
+  if (plotted.length > 0) window.addEventListener("resize", show, { signal });
   past.clear();
   for (const name of plotted) {
     call("history", { series: name }).then(({ points }) => {
@@ -164,6 +173,26 @@ export function gapsOf(group) {
  */
 export function latest(name) {
   return series.get(name)?.at(-1) ?? undefined;
+}
+
+/** The records a second of each topic between the last two samples. Null until there are two. */
+export function topicRates() {
+  if (latestCounts.length < 2) return null;
+  const [earlier, later] = latestCounts;
+  const seconds = Math.max(1, later.at - earlier.at) / 1000;
+
+  const found = [];
+  for (const [name, records] of Object.entries(later.topics)) {
+    const before = Object.hasOwn(earlier.topics, name) ? earlier.topics[name] : null;
+    if (records !== null && before !== null) found.push({ name, value: (Number(records) - Number(before)) / seconds });
+  }
+  return found;
+}
+
+/** The lag of each group whose lag is known. Null until there is a sample. */
+export function groupLags() {
+  if (latestCounts.length === 0) return null;
+  return Object.entries(latestLags).map(([name, lags]) => ({ name, value: sum(lags) ?? 0 }));
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { coloured } from "./coloured.js";
-import { fault, h, later, link, panel, tabs, to } from "./dom.js";
+import { fault, h, heading, later, link, panel, tabs, to } from "./dom.js";
 import { time } from "./format.js";
 import { stringify } from "./json.js";
 import { REFERENCES_HINT, TYPES, addSubject, configure, references, register, remove } from "./schema-changes.js";
@@ -230,6 +230,9 @@ export async function show(main, [subject, tab, number]) {
   const again = () => place.again();
   /** @type {Later} */
   const place = later(() => (subject ? one(subject, tab ?? "versions", number, again) : tab ? owners(tab, number) : list(again)));
-  main.append(h("h1", {}, subject || (tab ? `Schema ${tab}` : "Schemas")), subject ? place : panel("", place));
+  const title = subject || tab
+    ? heading(subject || `Schema ${tab}`, { above: link("Schemas", "schemas") })
+    : heading("Schemas", { text: "The subjects of the schema registry." });
+  main.append(title, subject ? place : panel("", place));
   return place.ready;
 }

@@ -3,7 +3,7 @@
 import { aclTable, noAcls, principalLink } from "./acls.js";
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { h, later, note, panel, tabs } from "./dom.js";
+import { h, heading, later, note, panel, tabs } from "./dom.js";
 import { permissions } from "./permissions.js";
 import { principals } from "./roles.js";
 import { table } from "./table.js";
@@ -90,7 +90,7 @@ export async function show(main, [tab, name]) {
   };
   const isPart = Object.hasOwn(parts, tab);
   const places = (isPart ? [parts[tab]] : [acls, users]).map(changing);
-  main.append(h("h1", {}, "Security"), tabs(TABS, isPart ? tab : "", "security"),
+  main.append(heading("Security", { text: "Who may do what." }), tabs(TABS, isPart ? tab : "", "security"),
     ...(isPart ? places : [panel("ACLs", places[0]), panel("Users", places[1])]));
   return Promise.all(places.map((place) => place.ready));
 }

@@ -38,7 +38,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
   remembered.set(label, state);
   const head = h("tr");
   const body = h("tbody");
-  const pages = h("div", { class: "bar" });
+  const pages = h("div", { class: "bar pages" });
   /** @type {HTMLInputElement} */
   const search = h("input", {
     type: "search", placeholder: "Search", "aria-label": `Search ${label}`, value: state.find, "data-search": true,
@@ -73,7 +73,9 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
   function cell(row, column, at) {
     const shown = column.show ? column.show(row) : /** @type {(row: Row) => Child} */ (column.value)(row);
     const content = column.number && isNumber(shown) ? number(shown) : shown;
-    return at === 0 ? h("th", { scope: "row" }, content) : h("td", { class: column.number ? "number" : "text" }, content);
+    // On a phone, a row is a card whose cells show their own titles. A name needs none, but a bare number does.
+    if (at === 0) return h("th", { scope: "row", "data-title": isNumber(shown) && column.title }, content);
+    return h("td", { class: column.number ? "number" : "text", "data-title": column.title }, content);
   }
 
   function chosen() {
@@ -96,7 +98,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
     body.replaceChildren(...here.map((row) => h("tr", {}, columns.map((column, at) => cell(row, column, at)))));
     if (here.length === 0) {
       const text = rows.length === 0 ? empty : "Nothing matches the search.";
-      body.append(h("tr", {}, h("td", { colspan: columns.length, class: "faint" }, text)));
+      body.append(h("tr", {}, h("td", { colspan: columns.length, class: "empty" }, text)));
     }
     /**
      * @param {number} by
@@ -119,7 +121,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
   }
 
   draw();
-  const tableElement = h("table", { "aria-label": label }, h("thead", {}, head), body);
+  const tableElement = h("table", { class: "list", "aria-label": label }, h("thead", {}, head), body);
   const element = /** @type {Table<Row>} */ (h("div", {}, bar, h("div", { class: "scroll" }, tableElement), pages));
   element.update = (newer) => {
     rows = newer;

@@ -1,7 +1,7 @@
 // The Iceberg tables of the cluster's topics, and how far each is written.
 
 import { call } from "./api.js";
-import { every, h, later, panel } from "./dom.js";
+import { every, h, heading, later, panel, withCode } from "./dom.js";
 import { table } from "./table.js";
 
 /** @type {Column<IcebergTable>[]} */
@@ -20,7 +20,7 @@ const COLUMNS = [
 async function list() {
   const rows = await call("tables");
   const problems = rows.flatMap((one) => one.problems);
-  const lines = problems.map(({ severity, text }) => h("p", { class: severity === "notice" ? "faint" : "bad" }, text));
+  const lines = problems.map(({ severity, text }) => h("p", { class: severity === "notice" ? "callout warn" : "callout bad" }, withCode(text)));
   const empty = "There are no tables. A topic gets one with the setting iceberg.mode.";
   return h("div", {}, ...lines, table({ label: "tables", columns: COLUMNS, rows, empty }));
 }
@@ -33,6 +33,6 @@ async function list() {
 export async function show(main, _path, signal) {
   const place = later(list);
   every(10_000, signal, place.refresh);
-  main.append(h("h1", {}, "Tables"), panel("", place));
+  main.append(heading("Tables", { text: "The Iceberg tables of topics." }), panel("", place));
   return place.ready;
 }

@@ -3,13 +3,14 @@
 import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { ask } from "./dialog.js";
-import { every, h, later, link, note, panel, tabs, to } from "./dom.js";
+import { every, h, heading, later, link, note, panel, tabs, to } from "./dom.js";
 import { count, difference, duration, inUnits, number } from "./format.js";
 import { gapsColumn } from "./lag.js";
 import { messages } from "./messages.js";
 import * as samples from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
+import { fullTenantNotice, fullTenantOf, loadTenants } from "./tenants.js";
 
 const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
@@ -26,6 +27,15 @@ async function summary(name) {
     policy?.includes("delete") && `retention ${limits.join(" or ") || "without a limit"}`,
   ];
   return h("p", { class: "faint" }, parts.filter(Boolean).join(" · "));
+}
+
+/**
+ * Says so if the topic refuses records because its tenant is full.
+ * @param {string} name
+ */
+async function tenantNotice(name) {
+  const tenant = fullTenantOf((await loadTenants()).tenants, name);
+  return tenant && fullTenantNotice(tenant);
 }
 
 /** The sentence that tells whether a deletion can be taken back. */
@@ -104,7 +114,7 @@ async function masks(name) {
       ...one.emptied.map((field) => `${field} (undescribed, so emptied)`)].join(", ") || "nothing" },
   ];
   const list = table({ label: `masked fields of ${name}`, columns, rows: versions, empty: "The topic has no schema." });
-  return [...problems.map((problem) => h("p", { class: "bad" }, problem)), list];
+  return [...problems.map((problem) => h("p", { class: "callout bad" }, problem)), list];
 }
 
 /** @param {string} name */
@@ -150,12 +160,15 @@ export async function show(main, [name, asked], signal) {
   const tab = TABS.some(([known]) => known === asked) ? asked : "messages";
   const about = later(() => summary(name).catch(() => ""), "");
   every(10_000, signal, about.refresh);
-  const buttons = h("div", { class: "bar" },
+  const refusal = later(() => tenantNotice(name).catch(() => ""), "");
+  every(10_000, signal, refusal.refresh);
+  const actions = [
     link("Writers and readers", "clients", name),
     h("button", { onclick: () => extend(name) }, "Add partitions"),
     h("button", { class: "danger", onclick: () => empty(name).catch((error) => note(error.message)) }, "Empty"),
-    h("button", { class: "danger", onclick: () => remove(name).catch((error) => note(error.message)) }, "Delete"));
-  main.append(h("h1", {}, name), about, buttons, tabs(TABS, tab, "topics", name));
+    h("button", { class: "danger", onclick: () => remove(name).catch((error) => note(error.message)) }, "Delete"),
+  ];
+  main.append(heading(name, { above: link("Topics", "topics"), text: about, actions }), refusal, tabs(TABS, tab, "topics", name));
   /** @type {Record<string, (name: string) => Promise<Child>>} */
   const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers, masks };
   const place = later(() => parts[tab](name));
@@ -166,7 +179,7 @@ export async function show(main, [name, asked], signal) {
   const plot = h("div");
   main.append(panel("", place), plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Records written", unit: " a second", points: samples.rates(`topic:${name}`), room: plot.clientWidth })), `topic:${name}`);
+    chart({ title: "Records written", unit: " a second", lines: [{ points: samples.rates(`topic:${name}`) }], room: plot.clientWidth })), `topic:${name}`);
   every(10_000, signal, place.refresh);
   return place.ready;
 }

@@ -3,10 +3,11 @@
 import { call } from "./api.js";
 import { details, keepFresh } from "./details.js";
 import { ask } from "./dialog.js";
-import { h, later, link, note, to } from "./dom.js";
+import { h, heading, later, link, note, to } from "./dom.js";
 import { bytes, isInternal, number } from "./format.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
+import { fullTenantOf, loadTenants } from "./tenants.js";
 import { pairs } from "./typed.js";
 
 const HIDE = "vltava-hide-internal";
@@ -34,16 +35,43 @@ async function create() {
   setTimeout(() => (location.hash = to("topics", name)), 300);
 }
 
-/** @param {Topic} topic */
-function state(topic) {
+/**
+ * Counts for each topic the partitions that lack only replicas which a reassignment is adding. As in
+ * `vltava cluster status`, such partitions are not under-replicated.
+ * @returns {Promise<Map<string, number>>}
+ */
+async function countMoving() {
+  const counts = new Map();
+  for (const { topic, replicas, adding, inSync } of (await call("reassignments")).reassignments) {
+    const missing = replicas.filter((broker) => !inSync?.includes(broker));
+    const isOnlyCopying = missing.length > 0 && missing.every((broker) => adding.includes(broker));
+    if (isOnlyCopying) counts.set(topic, (counts.get(topic) ?? 0) + 1);
+  }
+  return counts;
+}
+
+/**
+ * A tag with the worst that can be said of a topic.
+ * @param {Topic} topic
+ * @param {TenantUse[]} tenants
+ * @param {number} moving how many of its lagging partitions only wait for a reassignment
+ */
+function state(topic, tenants, moving) {
   if (topic.leaderless > 0) return h("span", { class: "tag bad" }, `${topic.leaderless} without leader`);
-  if (topic.lagging > 0) return h("span", { class: "tag warn" }, `${topic.lagging} under-replicated`);
-  return h("span", { class: "good" }, "healthy");
+  const fullTenant = fullTenantOf(tenants, topic.name);
+  if (fullTenant) return h("a", { class: "tag bad", href: to("tenants", fullTenant.prefix) }, "tenant is full");
+  if (topic.lagging > moving) return h("span", { class: "tag warn" }, `${topic.lagging - moving} under-replicated`);
+  if (topic.lagging > 0) return h("a", { class: "tag accent", href: to("reassignments") }, `${topic.lagging} moving`);
+  return h("span", { class: "tag good" }, "healthy");
 }
 
 /** @param {AbortSignal} signal */
 async function list(signal) {
   let { topics } = await call("topics");
+  /** @type {TenantUse[]} */
+  let tenants = [];
+  /** @type {Map<string, number>} */
+  let moving = new Map();
   const more = details("topic-details", () => shown.update(rows()));
   /** @type {Map<string, Long>} */
   let sizes = new Map();
@@ -62,22 +90,29 @@ async function list(signal) {
     { title: "Topic", value: (topic) => topic.name, show: (topic) => link(topic.name, "topics", topic.name) },
     { title: "Partitions", value: (topic) => topic.partitions, number: true },
     { title: "Replicas", value: (topic) => topic.replicas, number: true },
-    { title: "State", value: (topic) => topic.leaderless * 1e6 + topic.lagging, show: state },
+    { title: "State", value: (topic) => topic.leaderless * 1e6 + topic.lagging, show: (topic) => state(topic, tenants, moving.get(topic.name) ?? 0) },
     { title: "Cleanup", show: (topic) => more.of(topic.name)?.settings?.["cleanup.policy"] ?? "–" },
     { title: "Records", show: (topic) => number(more.of(topic.name)?.records), number: true },
     { title: "Size", value: (topic) => sizes.get(topic.name), show: (topic) => bytes(sizes.get(topic.name)), number: true },
     { title: "Records/s", value: rate, show: (topic) => number(rate(topic)), number: true },
   ];
-  const tools = [
-    h("label", {}, hide, "Hide internal topics"),
-    h("button", { class: "main right", onclick: create }, "Create a topic"),
-  ];
+  const tools = [h("label", {}, hide, "Hide internal topics")];
   const shown = table({ label: "topics", columns, rows: rows(), tools, empty: "There are no topics that you may see." });
-  // The list does not wait for the disks.
-  const measure = () => call("disks").then((disks) => {
-    sizes = new Map(Object.entries(disks.topics));
-    shown.update(rows());
-  }).catch(() => {});
+  // The list does not wait for the disks, the tenants and the reassignments. The reader may lack the permission for them.
+  const measure = () => Promise.allSettled([
+    call("disks").then((disks) => {
+      sizes = new Map(Object.entries(disks.topics));
+      shown.update(rows());
+    }),
+    loadTenants().then((loaded) => {
+      tenants = loaded.tenants;
+      shown.update(rows());
+    }),
+    topics.some((topic) => topic.lagging > 0) && countMoving().then((counts) => {
+      moving = counts;
+      shown.update(rows());
+    }),
+  ]);
   measure();
   let isFirst = true;
   samples.watch(signal, () => {
@@ -105,6 +140,7 @@ export async function show(main, path, signal) {
     return signal.aborted || topic.show(main, path, signal);
   }
   const place = later(() => list(signal));
-  main.append(h("h1", {}, "Topics"), h("section", { class: "panel" }, place));
+  const actions = h("button", { class: "main", onclick: create }, "Create a topic");
+  main.append(heading("Topics", { actions }), h("section", { class: "panel" }, place));
   return place.ready;
 }

@@ -2,7 +2,7 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { every, h, later, link, note, panel } from "./dom.js";
+import { every, h, heading, later, link, note, panel } from "./dom.js";
 import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
@@ -59,6 +59,6 @@ export async function show(main, _path, signal) {
   const place = later(() => list(() => place.again()));
   every(10_000, signal, place.refresh);
   const text = "A transaction hangs when no coordinator will end it. Consumers of committed records wait for it.";
-  main.append(h("h1", {}, "Transactions"), panel("", h("p", { class: "faint" }, text), place));
+  main.append(heading("Transactions", { text }), panel("", place));
   return place.ready;
 }

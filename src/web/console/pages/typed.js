@@ -34,3 +34,23 @@ export function pairs(text) {
     return [line.slice(0, at).trim(), line.slice(at + 1)];
   });
 }
+
+/**
+ * A number of 0 or more, perhaps with a fraction.
+ * @param {string} text
+ */
+export function decimal(text) {
+  if (!/^\d+(\.\d+)?$/.test(text.trim())) throw new Error(`"${text}" is not a number such as 2.5.`);
+  return Number(text);
+}
+
+/**
+ * A number of bytes, perhaps with a unit such as MB or GiB.
+ * @param {string} text
+ */
+export function size(text) {
+  const [, digits, prefix, binary] = text.trim().match(/^(\d+) ?(?:([kmgt])(i?))?b?$/i) ?? [];
+  if (!digits) throw new Error(`"${text}" is not a size such as 500MB or 10GiB.`);
+  const power = prefix ? "kmgt".indexOf(prefix.toLowerCase()) + 1 : 0;
+  return BigInt(digits) * (binary ? 1024n : 1000n) ** BigInt(power);
+}

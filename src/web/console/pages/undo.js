@@ -2,8 +2,8 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { every, h, later, note, panel } from "./dom.js";
-import { duration, time } from "./format.js";
+import { every, h, heading, later, note, panel } from "./dom.js";
+import { duration, sentence, time } from "./format.js";
 import { table } from "./table.js";
 
 /**
@@ -21,7 +21,7 @@ async function undo(act, again) {
     if (done) return undefined;
     const steps = plan.steps.length ? plan.steps : ["All is as it was before the act."];
     return h("div", {}, h("ul", {}, steps.map((step) => h("li", {}, step))),
-      plan.warnings.map((warning) => h("p", { class: "bad" }, `Warning: ${warning}.`)),
+      plan.warnings.map((warning) => h("p", { class: "callout bad" }, `Warning: ${warning}.`)),
       h("p", {}, "Nothing has changed yet. Continue to carry this plan out."));
   };
   const fields = act.hasRecords ? [{ name: "name", label: "Another name for the topic", hint: "Optional. No topic is overwritten." }] : [];
@@ -46,7 +46,7 @@ async function list(again) {
   ];
   const kept = windowMs > 0 ? `What is destroyed is kept for ${duration(windowMs)}, while the disks have room.`
     : "Nothing is kept until undo.window.ms is set for all brokers.";
-  return h("div", {}, h("p", { class: "faint" }, kept), notes.map((line) => h("p", { class: "bad" }, line)),
+  return h("div", {}, h("p", { class: "faint" }, kept), notes.map((line) => h("p", { class: "callout warn" }, sentence(line))),
     table({ label: "acts", columns, rows: acts, sort: 0, empty: "There is nothing to undo." }));
 }
 
@@ -59,6 +59,6 @@ export async function show(main, _path, signal) {
   /** @type {Later} */
   const place = later(() => list(() => place.again()));
   every(10_000, signal, place.refresh);
-  main.append(h("h1", {}, "Undo"), panel("", place));
+  main.append(heading("Undo", { text: "Take back a deletion, or another destructive change." }), panel("", place));
   return place.ready;
 }

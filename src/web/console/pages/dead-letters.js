@@ -1,0 +1,290 @@
+// The dead letters of share groups: choose some, preview them, and send their records back, as `vltava dead-letters` does.
+
+import { call } from "./api.js";
+import { details } from "./details.js";
+import { ask } from "./dialog.js";
+import { fault, h, heading, keptInAddress, later, link, panel } from "./dom.js";
+import { count, number, time, ZONE } from "./format.js";
+import { table } from "./table.js";
+import { moment } from "./typed.js";
+
+/** How many letters a preview shows. */
+const SAMPLES_MAX = 20;
+
+/**
+ * The name and the colour of each outcome, and why such a letter is not sent.
+ * @type {Record<string, { name: string, colour: string, why?: string }>}
+ */
+const OUTCOMES = {
+  ready: { name: "to send", colour: "accent" },
+  sent: { name: "sent", colour: "good" },
+  "sent-before": { name: "sent before", colour: "faint" },
+  duplicate: { name: "repeated", colour: "faint", why: "Another letter stands for the same record." },
+  aborted: { name: "aborted", colour: "faint", why: "Their transaction was aborted, so they are never sent." },
+  uncertain: { name: "uncertain", colour: "warn", why: "Their sending was interrupted, or is still going on. Sending them again may double them." },
+  masked: { name: "masked", colour: "warn", why: "Only a user who sees all their fields can send them." },
+  "no-record": { name: "without a record", colour: "bad", why: "The letter has no copy, and the original is deleted, is newer than the letter, or is hidden from you." },
+  "no-topic": { name: "without a topic", colour: "bad", why: "Their partition is deleted or internal, or you may not describe it." },
+  refused: { name: "refused", colour: "bad" },
+};
+
+const AGAIN = [["none", "Leave them out"], ["uncertain", "Send the uncertain ones again"], ["all", "Send all again"]];
+
+/** @type {Column<LetterSample>[]} */
+const SAMPLE_COLUMNS = [
+  { title: "Original", value: (letter) => letter.origin },
+  { title: `Given up (${ZONE})`, value: (letter) => letter.timestamp, show: (letter) => time(letter.timestamp).slice(0, 19), number: true },
+  { title: "Group", value: (letter) => letter.group, show: (letter) => h("span", { title: letter.reason }, letter.group) },
+  { title: "State", value: (letter) => OUTCOMES[letter.outcome].name, show: (letter) => outcomeTag(letter.outcome) },
+  { title: "Key", value: (letter) => letter.key, show: (letter) => h("span", { class: "mono" }, letter.key ?? "–") },
+  { title: "Value", value: (letter) => letter.value, show: (letter) => h("span", { class: "mono" }, letter.value ?? "–") },
+];
+
+/** @param {string} outcome */
+function outcomeTag(outcome) {
+  return h("span", { class: `tag ${OUTCOMES[outcome].colour}` }, OUTCOMES[outcome].name);
+}
+
+/** The sum of the reports of several steps. */
+class Total {
+  /** @type {Map<string, number>} */
+  outcomes = new Map();
+  /** @type {Map<string, number>} */
+  topics = new Map();
+  withoutHeaders = 0;
+  foreign = 0;
+  /** @type {LetterSample[]} */
+  samples = [];
+  /** @type {string | null} */
+  refusal = null;
+  /**
+   * Why the steps have ended early.
+   * @type {string | null}
+   */
+  failure = null;
+
+  /** @param {LetterReport} report */
+  add(report) {
+    for (const [outcome, letters] of Object.entries(report.outcomes)) this.outcomes.set(outcome, (this.outcomes.get(outcome) ?? 0) + letters);
+    for (const [topic, records] of Object.entries(report.topics)) this.topics.set(topic, (this.topics.get(topic) ?? 0) + records);
+    this.withoutHeaders += report.withoutHeaders;
+    this.foreign += report.foreign;
+    this.refusal ??= report.refusal;
+
+    // Letters that were sent before give way to the others.
+    const isOld = (/** @type {LetterSample} */ letter) => Number(letter.outcome === "sent-before");
+    this.samples = [...this.samples, ...report.samples].sort((a, b) => isOld(a) - isOld(b)).slice(0, SAMPLES_MAX);
+  }
+}
+
+/**
+ * Takes steps through all `spans` until they end, a step fails, or `signal` stops the work. A step that has begun is
+ * always finished, because an interrupted one would leave its letters uncertain.
+ * @param {LetterOrder} order
+ * @param {LetterSpan[]} spans
+ * @param {HTMLProgressElement} progress
+ * @param {AbortSignal} signal
+ */
+async function walk(order, spans, progress, signal) {
+  const total = new Total();
+  progress.max = spans.reduce((sum, span) => sum + Number(span.end) - Number(span.next), 0) || 1;
+  progress.value = 0;
+  try {
+    for (let span of spans) {
+      while (span.next < span.end) {
+        if (signal.aborted) throw new Error("Stopped before the end of the queue.");
+        const answer = await call("dead-letter-step", { order, span });
+        total.add(answer.report);
+        if (answer.failure) throw new Error(answer.failure);
+        progress.value += Number(answer.span.next) - Number(span.next);
+        span = answer.span;
+      }
+    }
+  } catch (/** @type {any} */ error) {
+    total.failure = error.message;
+  }
+  return total;
+}
+
+/**
+ * The counts of a preview or of a sending, what they mean, and some of the letters.
+ * @param {Total} total
+ */
+function describe(total) {
+  const outcomes = Object.keys(OUTCOMES).filter((outcome) => total.outcomes.has(outcome));
+  const cards = outcomes.map((outcome) => h("div", { class: "card" },
+    h("strong", { class: OUTCOMES[outcome].colour }, number(total.outcomes.get(outcome))),
+    h("span", {}, OUTCOMES[outcome].name),
+    h("small", {}, OUTCOMES[outcome].why)));
+
+  const warnings = [
+    total.withoutHeaders > 0 && `Without headers, because only the letter's copy is left: ${count(total.withoutHeaders, "record")}.`,
+    total.foreign > 0 && `Left out, because their headers name no original: ${count(total.foreign, "record")}.`,
+    total.refusal,
+  ];
+
+  const chosen = [...total.outcomes.values()].reduce((sum, letters) => sum + letters, 0);
+  const title = chosen > total.samples.length ? `${total.samples.length} of ${count(chosen, "letter")}` : "Letters";
+  return [
+    total.failure && fault(new Error(total.failure)),
+    h("div", { class: "cards" }, cards),
+    warnings.filter(Boolean).map((text) => h("p", { class: "callout warn" }, text)),
+    panel(title, table({ label: "dead letters", columns: SAMPLE_COLUMNS, rows: total.samples, empty: "No dead letter matches." })),
+  ];
+}
+
+/**
+ * The form that chooses letters, and a function that reads its filter.
+ * @param {(event: Event) => void} onsubmit
+ * @param {Action} oninput
+ * @param {AbortSignal} signal
+ */
+function filterForm(onsubmit, oninput, signal) {
+  const controls = {
+    topic: h("input", { name: "topic", placeholder: "any" }),
+    group: h("input", { name: "group", placeholder: "any" }),
+    text: h("input", { name: "text", type: "search", placeholder: "in the record or the reason", "data-search": true }),
+    since: h("input", { name: "since", type: "datetime-local" }),
+    until: h("input", { name: "until", type: "datetime-local" }),
+  };
+  const keep = keptInAddress(controls, signal);
+  // This choice is not kept in the address, so that a shared link cannot double records.
+  const again = h("select", { name: "again" }, AGAIN.map(([value, title]) => h("option", { value }, title)));
+
+  const form = h("form", { class: "fields columns", onsubmit, oninput },
+    h("label", {}, "From the topic", controls.topic),
+    h("label", {}, "Given up by the group", controls.group),
+    h("label", {}, "With the text", controls.text),
+    h("label", {}, "Given up since", controls.since),
+    h("label", {}, "Given up until", controls.until),
+    h("label", {}, "Letters that were sent before", again),
+    h("div", { class: "bar" }, h("button", {}, "Preview")));
+
+  function readFilter() {
+    keep();
+    return {
+      topic: controls.topic.value.trim() || null,
+      group: controls.group.value || null,
+      text: controls.text.value || null,
+      since: controls.since.value ? moment(controls.since.value) : null,
+      until: controls.until.value ? moment(controls.until.value) : null,
+      again: again.value,
+    };
+  }
+  return { form, readFilter };
+}
+
+/**
+ * Asks whether the records of a preview are to be sent.
+ * @param {Total} preview
+ */
+function confirmSending(preview) {
+  const targets = [...preview.topics].map(([topic, records]) => `${count(records, "record")} to ${topic}`).join(", ");
+  const text = `This sends ${targets}. All groups that read there get them, not only the one that gave them up.`;
+  return ask({ title: "Send the records back", text, submit: "Send", run: () => null });
+}
+
+/**
+ * The page of one queue. Only what the last preview has covered can be sent: its filter, and the letters of that time.
+ * @param {HTMLElement} main
+ * @param {string} queue
+ * @param {AbortSignal} signal
+ */
+async function showQueue(main, queue, signal) {
+  const { form, readFilter } = filterForm(submit, withdrawOffer, signal);
+  const offer = h("span", { class: "right" });
+  const result = h("div", { role: "status" });
+  form.lastElementChild?.append(offer);
+  const actions = link("All records of the queue", "topics", queue);
+  main.append(heading(queue, { above: link("Dead letters", "dead-letters"), actions }), panel("", form), result);
+
+  /** Stops the preview or the sending that is going on. */
+  let work = new AbortController();
+  signal.addEventListener("abort", () => work.abort());
+
+  function withdrawOffer() {
+    offer.replaceChildren();
+  }
+
+  /**
+   * Walks through the queue with a progress bar, and shows the result.
+   * @param {LetterOrder} order
+   * @param {LetterSpan[]} spans
+   */
+  async function run(order, spans) {
+    work = new AbortController();
+    if (signal.aborted) work.abort();
+
+    const activity = order.mode === "send" ? "Sending …" : "Reading the queue …";
+    const progress = h("progress", { "aria-label": activity });
+    const stop = h("button", { onclick: () => work.abort() }, "Stop");
+    result.replaceChildren(h("div", { class: "panel bar" }, activity, progress, stop));
+
+    const total = await walk(order, spans, progress, work.signal);
+    result.replaceChildren(h("div", {}, describe(total)));
+    return total;
+  }
+
+  /**
+   * Does `task` unless another one is going on, and shows its error.
+   * @param {() => Promise<unknown>} task
+   */
+  async function alone(task) {
+    if (result.hasAttribute("aria-busy")) return;
+    result.setAttribute("aria-busy", "true");
+    withdrawOffer();
+    await task().catch((error) => result.replaceChildren(fault(error)));
+    result.removeAttribute("aria-busy");
+  }
+
+  async function preview() {
+    const filter = readFilter();
+    const { spans } = await call("dead-letter-spans", { topic: queue });
+    const total = await run({ queue, filter, mode: "preview" }, spans);
+
+    const ready = total.outcomes.get("ready");
+    const hasFilterChanged = JSON.stringify(readFilter()) !== JSON.stringify(filter);
+    if (!ready || total.failure || hasFilterChanged) return;
+
+    async function send() {
+      if (await confirmSending(total)) await alone(() => run({ queue, filter, mode: "send" }, spans));
+    }
+    offer.append(h("button", { type: "button", class: "main", onclick: send }, `Send ${count(ready, "record")} back`));
+  }
+
+  /** @param {Event} event */
+  function submit(event) {
+    event.preventDefault();
+    alone(preview);
+  }
+
+  await alone(preview);
+}
+
+async function listQueues() {
+  const { queues, prefix } = await call("dead-letter-queues");
+  const more = details("topic-details", () => shown.update(queues));
+  /** @type {Column<string>[]} */
+  const columns = [
+    { title: "Queue", value: (queue) => queue, show: (queue) => link(queue, "dead-letters", queue) },
+    { title: "Letters, sent back or not", show: (queue) => number(more.of(queue)?.records), number: true },
+  ];
+  const empty = `There are no queues that you may see. A queue is a topic whose name begins with "${prefix}", `
+    + "and that has errors.deadletterqueue.group.enable=true.";
+  const shown = table({ label: "dead-letter queues", columns, rows: queues, empty });
+  return shown;
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, [queue], signal) {
+  if (queue) return showQueue(main, queue, signal);
+
+  const place = later(listQueues);
+  const text = "The records that share groups have given up on. Open a queue to send them back to their topics.";
+  main.append(heading("Dead letters", { text }), panel("", place));
+  return place.ready;
+}

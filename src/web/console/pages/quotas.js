@@ -1,0 +1,119 @@
+// The quotas of users, client ids and IP addresses.
+
+import { call } from "./api.js";
+import { ask } from "./dialog.js";
+import { every, h, heading, later, link, note, panel } from "./dom.js";
+import { bytes, number } from "./format.js";
+import { table } from "./table.js";
+import { decimal, size } from "./typed.js";
+
+/** What Kafka's tools print for the default of all names. It is typed in the same way. */
+const DEFAULT = "<default>";
+
+/** The types of entities, with their titles. */
+const ENTITY_TYPES = [
+  { type: "user", title: "User" },
+  { type: "client-id", title: "Client id" },
+  { type: "ip", title: "IP address" },
+];
+
+const BYTE_RATE = {
+  hint: "Bytes a second on each broker, such as 10MiB",
+  parse: size,
+  format: (/** @type {number} */ value) => `${bytes(value)}/s`,
+};
+const RATE = { parse: decimal, format: (/** @type {number} */ value) => `${number(value)}/s` };
+
+/** Kafka's quotas, with the way to type and to show each. Only the last is for IP addresses. */
+const QUOTAS = [
+  { key: "producer_byte_rate", title: "Produce", ...BYTE_RATE },
+  { key: "consumer_byte_rate", title: "Consume", ...BYTE_RATE },
+  {
+    key: "request_percentage", title: "Thread time", hint: "Percent of one thread on each broker",
+    parse: decimal, format: (/** @type {number} */ value) => `${number(value)} %`,
+  },
+  { key: "controller_mutation_rate", title: "Partition changes", hint: "Partitions created or deleted a second", ...RATE },
+  { key: "connection_creation_rate", title: "New connections", hint: "A second on each broker. Only for an IP address", ...RATE },
+];
+
+/**
+ * Whom a quota applies to, such as "User shop, Client id <default>".
+ * @param {Quota} quota
+ */
+function entityName({ entity }) {
+  const parts = ENTITY_TYPES.filter(({ type }) => type in entity);
+  return parts.map(({ type, title }) => `${title} ${entity[type] ?? DEFAULT}`).join(", ");
+}
+
+/**
+ * The entity that the reader has typed.
+ * @param {Texts} typed
+ */
+function typedEntity(typed) {
+  const named = ENTITY_TYPES.map(({ type }) => [type, typed[type].trim()]).filter(([, name]) => name);
+  if (named.length === 0) throw new Error("Name a user, a client id or an IP address.");
+  return Object.fromEntries(named.map(([type, name]) => [type, name === DEFAULT ? null : name]));
+}
+
+/**
+ * Asks for the values of `quota`, or for a new entity and its values. Only changed values are sent.
+ * @param {Quota | null} quota
+ * @param {Action} again
+ */
+async function edit(quota, again) {
+  const isForAddress = quota !== null && "ip" in quota.entity;
+  const offered = quota ? QUOTAS.filter(({ key }) => (key === "connection_creation_rate") === isForAddress) : QUOTAS;
+  const present = (/** @type {string} */ key) => String(quota?.values[key] ?? "");
+  const fields = [
+    ...(quota ? [] : ENTITY_TYPES.map(({ type, title }) => ({ name: type, label: title, placeholder: `a name, or ${DEFAULT} for each one` }))),
+    ...offered.map(({ key, title, hint }) => ({ name: key, label: title, hint, value: present(key), placeholder: "no limit" })),
+  ];
+
+  /** @param {Texts} typed */
+  function run(typed) {
+    const changed = offered.filter(({ key }) => typed[key].trim() !== present(key));
+    if (changed.length === 0) throw new Error("No quota is changed.");
+    const values = changed.map(({ key, parse }) => [key, typed[key].trim() ? parse(typed[key]) : null]);
+    return call("quota-alter", { entity: quota?.entity ?? typedEntity(typed), values: Object.fromEntries(values) });
+  }
+
+  if (!await ask({ title: quota ? `Quotas of ${entityName(quota)}` : "Add a quota", fields, submit: "Save", run })) return;
+  note("The quotas are saved.");
+  // The broker shows a change a moment after the controller has accepted it.
+  setTimeout(again, 300);
+}
+
+/** @param {Action} again */
+async function list(again) {
+  const { quotas } = await call("quotas");
+  /** @type {Column<Quota>[]} */
+  const valueColumns = QUOTAS.map(({ key, title, format }) => ({
+    title,
+    value: ({ values }) => values[key],
+    show: ({ values }) => (key in values ? format(values[key]) : "–"),
+    number: true,
+  }));
+  /** @type {Column<Quota>[]} */
+  const columns = [
+    { title: "Applies to", value: entityName },
+    ...valueColumns,
+    { title: "", show: (quota) => h("button", { onclick: () => edit(quota, again), "aria-label": `Change the quotas of ${entityName(quota)}` }, "Change") },
+  ];
+  return table({ label: "quotas", columns, rows: quotas, empty: "There are no quotas." });
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {string[]} _path
+ * @param {AbortSignal} signal
+ */
+export async function show(main, _path, signal) {
+  const again = () => place.again();
+  /** @type {Later} */
+  const place = later(() => list(again));
+  const text = ["Brokers slow down a client that exceeds its rate. ", link("Clients", "clients"), " shows who is throttled."];
+  const actions = h("button", { class: "main", onclick: () => edit(null, again) }, "Add a quota");
+  main.append(heading("Quotas", { text, actions }), panel("", place));
+  every(10_000, signal, place.refresh);
+  return place.ready;
+}
