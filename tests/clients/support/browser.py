@@ -22,6 +22,13 @@ needs_chromium = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is 
 # or the focus has moved to the new one.
 REDRAWN = (StaleElementReferenceException, ElementNotInteractableException)
 
+# The width and the height of a window, in pixels.
+LAPTOP, PHONE = (1366, 768), (390, 844)
+SIDEWAYS_SCROLLERS = """
+    return [document.documentElement, ...document.querySelectorAll('.scroll')]
+        .filter((box) => box.scrollWidth > box.clientWidth + 1)
+        .map((box) => box.firstElementChild.ariaLabel ?? box.tagName)"""
+
 
 class Element:
     """An element of a page, found again if the page has redrawn it."""
@@ -55,6 +62,7 @@ class Browser:
             "headless=new",
             "no-sandbox",
             "disable-gpu",
+            "disable-quic",
             "disable-dev-shm-usage",
             "disable-background-networking",
             "disable-component-update",
@@ -69,15 +77,15 @@ class Browser:
         self.driver = Chrome(options=options, service=Service(DRIVER))
         self.url = ""
 
-    def open(self, path: str) -> None:
+    def open(self, path: str, seconds: float = 60) -> None:
         """Shows a page, and waits for its data."""
         self.driver.get("about:blank")
         self.driver.get(f"{self.url}/#/{path}")
-        self.settled()
+        self.settled(seconds)
 
-    def settled(self) -> None:
+    def settled(self, seconds: float = 60) -> None:
         is_busy = "return !document.querySelector('h1') || document.querySelector('[aria-busy]') !== null"
-        until("the page is there", lambda: not self.driver.execute_script(is_busy))
+        until(f"{self.driver.current_url} is there", lambda: not self.driver.execute_script(is_busy), seconds)
 
     def text(self, selector: str = "main") -> str:
         return str(self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
@@ -108,6 +116,15 @@ class Browser:
     def press(self, *keys: str) -> None:
         for key in keys:
             Element(lambda: self.driver.switch_to.active_element).send_keys(key)
+
+    def resize(self, size: tuple[int, int]) -> None:
+        """Gives the page this width and height. A window itself cannot be as narrow as a phone."""
+        metrics = {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": False}
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+
+    def sideways_scrollers(self) -> list[str]:
+        """Names the page and its tables, as far as they are wider than their room."""
+        return list(self.driver.execute_script(SIDEWAYS_SCROLLERS))
 
     def screenshot(self, name: str) -> None:
         """Saves a picture of the page, if SCREENSHOTS names a folder."""

@@ -1,0 +1,262 @@
+"""Every page of the console on a laptop and on a phone, its frame, and its pages for operators."""
+
+import re
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
+
+from support.browser import LAPTOP, PHONE, Browser, needs_chromium
+from support.node import Node, until
+from support.shop import LONG_NAME, Shop
+
+pytestmark = needs_chromium
+
+MANY_TOPICS = 50_000
+# With so many topics, a debug build on a busy machine is slow.
+PATIENCE_SECONDS = 300
+SIDEBAR_PATHS = "return [...document.querySelectorAll('#top nav a')].map((link) => link.hash.slice(2))"
+# The pages that the sidebar does not list.
+INNER_PATHS = [f"topics/shop.orders/{tab}" for tab in ("messages", "partitions", "consumers", "settings", "masks")]
+INNER_PATHS += [f"security/{tab}" for tab in ("roles", "groups", "permissions/User:shop")]
+INNER_PATHS += [f"topics/{LONG_NAME}", "groups/billing", "dead-letters/dlq.jobs", "tenants/shop."]
+INNER_PATHS += ["schemas/shop.orders-value", "schemas/shop.orders-value/check"]
+INNER_PATHS += ["brokers/1", "brokers/1/loggers", "clients/shop.orders"]
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    browser = Browser()
+    yield browser
+    browser.driver.quit()
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    shop = Shop(tmp_path_factory.mktemp("shop"))
+    try:
+        yield shop.format().start().fill()
+    finally:
+        shop.end()
+
+
+@pytest.fixture
+def page(shop: Shop, browser: Browser) -> Browser:
+    browser.url = shop.console
+    browser.resize(LAPTOP)
+    browser.complaints()
+    return browser
+
+
+def check_every_page(browser: Browser, inner_paths: list[str], name: str) -> None:
+    """Opens the sidebar's pages and `inner_paths`. None may fail, or scroll sideways at either width."""
+    browser.open("quotas", PATIENCE_SECONDS)
+    paths = browser.driver.execute_script(SIDEBAR_PATHS)
+    assert {"", "tenants", "quotas", "reassignments", "dead-letters"} <= set(paths)
+    for path in paths + inner_paths:
+        browser.open(path, PATIENCE_SECONDS)
+        assert browser.driver.find_elements(By.CSS_SELECTOR, ".fault") == [], f"{path}: {browser.text()}"
+        for size in (PHONE, LAPTOP):
+            browser.resize(size)
+            assert browser.sideways_scrollers() == [], f"{path} at {size}"
+            browser.screenshot(f"{name}-{size[0]}-{path.replace('/', '-')[:40]}")
+        assert browser.complaints() == [], path
+
+
+def reopen_until(page: Browser, path: str, text: str) -> None:
+    """Loads a page again and again, which is faster than its own refresh."""
+
+    def has_text() -> bool:
+        page.open(path)
+        return text in page.text()
+
+    until(f"the page shows {text!r}", has_text)
+
+
+def submit(page: Browser, button: str, **fields: str) -> None:
+    page.fill(**fields)
+    page.button(button, "dialog").click()
+    until("the dialog is closed", lambda: not page.text("dialog"))
+
+
+def test_every_page_fits_a_laptop_and_a_phone(page: Browser) -> None:
+    check_every_page(page, INNER_PATHS, "shop")
+
+
+def test_the_theme_is_kept_and_a_phone_has_a_menu(page: Browser) -> None:
+    def background() -> Any:
+        return page.find("body").value_of_css_property("background-color")
+
+    page.open("")
+    light = background()
+    page.find("[aria-label='Dark theme']").click()
+    page.open("groups")
+    assert background() != light
+    page.find("[aria-label='Light theme']").click()
+    assert background() == light
+
+    page.resize(PHONE)
+    assert "Tenants" not in page.text("#top")
+    page.find("[aria-label=Menu]").click()
+    page.find("Tenants", By.LINK_TEXT).click()
+    page.shows("Tenants", "h1")
+    assert "Tenants" not in page.text("#top")
+
+
+@pytest.mark.parametrize(
+    ("typed", "address"),
+    [("PAYM", "topics/shop.payments"), ("bill", "groups/billing"), ("user:sh", "security/permissions/User%3Ashop")],
+)
+def test_the_search_leads_to_a_topic_a_group_or_a_user(page: Browser, typed: str, address: str) -> None:
+    page.open("brokers")
+    page.press(Keys.CONTROL + "k")
+    page.shows("Pages", "dialog")
+    page.press(typed)
+    until("all names have come", lambda: "Loading" not in page.text("dialog"))
+    page.press(Keys.ENTER)
+    until("the page is open", lambda: page.driver.current_url.endswith(f"#/{address}"))
+
+
+def test_the_overview_plots_bytes_lag_and_disks(page: Browser) -> None:
+    page.open("")
+    lines = "return [...document.querySelectorAll('.plot:has(.line) h2')].map((title) => title.firstChild.data)"
+    titles = ["Bytes of clients", "Records written", "Lag of all groups", "Disks in use"]
+    until("all plots have lines", lambda: page.driver.execute_script(lines) == titles)
+    page.shows("billing\n60 records", ".ranking:has([href*=groups])")
+
+
+def test_the_newest_records_say_where_a_busy_partition_is_cut(shop: Shop, page: Browser) -> None:
+    shop.producer.produce("shop.payments", "quiet", partition=0, timestamp=int(time.time() - 60) * 1000)
+    for _ in range(200):
+        shop.producer.produce("shop.payments", "busy", partition=1)
+    assert shop.producer.flush(60) == 0
+    page.open("topics/shop.payments")
+    page.shows("quiet")
+    before, after = page.text(".records").split("records of busier partitions are left out")
+    assert "quiet" not in before and "busy" not in after
+
+
+def test_an_open_transaction_is_listed_until_it_ends(shop: Shop, page: Browser) -> None:
+    producer = Producer({"bootstrap.servers": shop.address, "transactional.id": "checkout"})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("shop.customers", "anna", partition=1)
+    assert producer.flush(60) == 0
+    reopen_until(page, "transactions", "shop.customers\t1\topen\tcheckout")
+    producer.commit_transaction(60)
+    until("it is gone", lambda: "checkout" not in page.text())
+
+
+def test_a_full_tenant_is_shown_wherever_it_matters_until_its_limit_is_raised(page: Browser) -> None:
+    page.open("tenants/ads.")
+    page.button("Change limits").click()
+    submit(page, "Save", disk="1KiB")
+    reopen_until(page, "tenants", "writes refused")
+    page.open("topics")
+    page.shows("ads.clicks\t1\t3\ttenant is full")
+    page.open("topics/ads.clicks")
+    page.shows("refuse records")
+
+    reopen_until(page, "", "its records are refused: see vltava tenants")
+    assert "healthy" not in page.text(".verdict")
+    page.find("Tenant ads.", By.LINK_TEXT).click()
+    page.button("Change limits").click()
+    submit(page, "Save", disk="1GiB")
+    reopen_until(page, "tenants/ads.", "writes accepted")
+
+
+def test_a_quota_is_added_and_changed(shop: Shop, page: Browser) -> None:
+    page.open("quotas")
+    page.button("Add a quota").click()
+    page.fill(user="ads", consumer_byte_rate="fast")
+    page.button("Save", "dialog").click()
+    page.shows('"fast" is not a size', "dialog")
+    submit(page, "Save", consumer_byte_rate="2MiB")
+    page.shows("User ads")
+    page.find("[aria-label='Change the quotas of User ads']").click()
+    submit(page, "Save", consumer_byte_rate="", producer_byte_rate="1000")
+
+    def quotas() -> list[str]:
+        return re.findall(r"\w+_rate=\d+", shop.run("configs --describe --user ads"))
+
+    until("the quota is changed", lambda: quotas() == ["producer_byte_rate=1000"])
+
+
+def test_a_reassignment_shows_its_progress(shop: Shop, page: Browser) -> None:
+    plan = shop.start_slow_move("archive")
+    reopen_until(page, "reassignments", " % · ")
+    assert "1\npartition is moving" in page.text() and "archive-0\t1\t2\t1" in page.text()
+    page.resize(PHONE)
+    assert page.sideways_scrollers() == []
+    page.resize(LAPTOP)
+    page.open("topics")
+    page.shows("archive\t1\t2\t1 moving")
+    page.find("1 moving", By.LINK_TEXT).click()
+    shop.run(f"reassign-partitions --cancel --reassignment-json-file {plan}")
+    page.shows("No partition is moving")
+
+
+def test_dead_letters_are_previewed_and_sent_back_once(shop: Shop, page: Browser) -> None:
+    page.open("dead-letters")
+    page.find("dlq.jobs", By.LINK_TEXT).click()
+    page.button("Send 30 records back")
+    page.find("[name=text]").send_keys("mail")
+    assert "records back" not in page.text(), "only what was previewed can be sent"
+    page.press(Keys.ENTER)
+    page.button("Send 3 records back").click()
+    page.shows("3 records to jobs", "dialog")
+    submit(page, "Send")
+    page.shows("3\nsent")
+
+    page.driver.refresh()
+    page.shows("3\nsent before")
+    assert "records back" not in page.text()
+    assert shop.run("get-offsets --topic jobs") == "jobs:0:33\n"
+
+
+def test_the_headline_follows_the_verdict_of_cluster_status(shop: Shop, page: Browser) -> None:
+    def agrees(verdict: str, headline: str) -> None:
+        until(f"the cluster is {verdict}", lambda: shop.verdict() == verdict)
+        reopen_until(page, "", f"says: {verdict}")
+        assert headline in page.text(".verdict")
+
+    shop.run("topics --create --topic fragile --replica-assignment 1:3 --config min.insync.replicas=1")
+    agrees("well", "The cluster ")
+    shop.servers[3].stop()
+    agrees("degraded", "The cluster is degraded.")
+    page.shows("Broker 3 does not serve", ".health")
+    shop.run("configs --alter --topic fragile --add-config min.insync.replicas=2")
+    agrees("failing", "Parts of the cluster are failing.")
+    assert page.find(".health li a").get_attribute("hash") == "#/topics/fragile/partitions", "the worst comes first"
+    shop.start()
+
+
+def test_every_page_works_with_very_many_topics(browser: Browser, tmp_path: Path) -> None:
+    node = Node(str(tmp_path / "data")).start()
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        admin = AdminClient({"bootstrap.servers": node.address, "socket.timeout.ms": PATIENCE_SECONDS * 1000})
+        for first in range(0, MANY_TOPICS, 2500):
+            topics = [NewTopic(f"t-{number:05}", 1) for number in range(first, first + 2500)]
+            limits = {"operation_timeout": PATIENCE_SECONDS, "request_timeout": PATIENCE_SECONDS}
+            for created in admin.create_topics(topics, **limits).values():
+                created.result()
+
+        browser.complaints()
+        check_every_page(browser, ["topics/t-49999", "topics/t-49999/partitions"], "many")
+        browser.open("topics", PATIENCE_SECONDS)
+        browser.shows("of 50,000")
+        browser.press(Keys.CONTROL + "k")
+        browser.shows("7 of 50,0", "dialog")
+        browser.press("t-49999", Keys.ENTER)
+        browser.shows("t-49999", "h1")
+    finally:
+        browser.driver.get("about:blank")
+        node.end()
