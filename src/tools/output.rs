@@ -15,6 +15,13 @@ pub fn say(text: &str) {
     control(std::io::stdout().lock(), &for_terminal(text));
 }
 
+/// As [`say`], for a result that is worthless unless all of it arrives.
+pub fn say_all(text: &str) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    out.write_all(for_terminal(text).as_bytes())?;
+    out.flush()
+}
+
 /// Writes to standard error, without the secrets of the command line.
 pub fn complain(text: &str) {
     control(std::io::stderr().lock(), &for_terminal(&secrets::in_message(text)));

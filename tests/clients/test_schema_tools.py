@@ -1,11 +1,17 @@
 """`vltava schemas`, and the console's producer and consumer with schemas."""
 
 import json
+import subprocess
+import threading
+import urllib.error
+import urllib.request
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from support.node import binary
 from support.web import RegistryNode, tool
 
 MONEY = {"type": "record", "name": "shop.Money", "fields": [{"name": "cents", "type": "int"}]}
@@ -64,6 +70,59 @@ def test_schemas_are_checked_compared_and_moved_to_another_registry(tmp_path: Pa
     finally:
         old.end()
         new.end()
+
+
+class Relay(ThreadingHTTPServer):
+    """Passes requests on to a registry, but gives its own answers to the paths that begin with a key of `answers`."""
+
+    def __init__(self, registry: str) -> None:
+        super().__init__(("127.0.0.1", 0), Relaying)
+        self.registry = registry
+        self.answers: dict[str, tuple[int, bytes]] = {}
+
+    def answer(self, path: str) -> tuple[int, bytes]:
+        for start, answer in self.answers.items():
+            if path.startswith(start):
+                return answer
+        try:
+            with urllib.request.urlopen(self.registry + path) as response:
+                return response.status, response.read()
+        except urllib.error.HTTPError as refusal:
+            return refusal.code, refusal.read()
+
+
+class Relaying(BaseHTTPRequestHandler):
+    server: Relay
+
+    def do_GET(self) -> None:
+        status, body = self.server.answer(self.path)
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def test_an_export_is_complete_or_fails(registry_node: RegistryNode, tmp_path: Path) -> None:
+    for fields in [], [{"name": "cups", "type": "int", "default": 1}]:
+        schemas(registry_node, "register", "exported", saved(tmp_path / "order.avsc", *fields))
+    schemas(registry_node, "delete", "exported", "1")
+    whole = schemas(registry_node, "export")
+    with Relay(registry_node.web.url) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        relayed = ("schemas", "--registry", f"http://127.0.0.1:{relay.server_port}")
+        # Apicurio 3.1 lacks the route. Its later releases have no contexts, and find nothing with the prefix `:*:`.
+        for answer in (404, b""), (200, b"[]"):
+            relay.answers = {"/schemas?": answer}
+            assert tool(*relayed, "export").stdout == whole
+            assert tool(*relayed, "list").stdout == schemas(registry_node, "list")
+        for path, answer in ("/subjects/exported/versions/1", (404, b"")), ("/subjects?", (200, b"{}")):
+            relay.answers = {"/schemas?": (200, b"[]"), path: answer}
+            assert tool(*relayed, "export").returncode == 1
+        relay.shutdown()
+
+    with Path("/dev/full").open("w") as full:
+        export = [binary(), "schemas", "--registry", registry_node.web.url, "export"]
+        assert subprocess.run(export, stdout=full, check=False).returncode == 1
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::listing::Deleted;
 use super::{LATEST, Outcome, Run, kind, optional, plain, version};
 use crate::command::{FAILED, Failure};
 use vltava_schemas::catalog::diff::{self, Change};
@@ -14,11 +15,17 @@ const CONTEXT_LINES: usize = 3;
 
 impl Run<'_> {
     pub(super) async fn list(&self, prefix: Option<&str>) -> Result<Outcome, Failure> {
-        let prefix = escaped(prefix.unwrap_or(":*:"));
+        let pattern = escaped(prefix.unwrap_or(":*:"));
         let deleted = self.parsed.has("deleted");
-        let latest = self
-            .get_all(&format!("/schemas?subjectPrefix={prefix}&latestOnly=true&deleted={deleted}"))
+        let mut latest = self
+            .bulk_list(&format!("subjectPrefix={pattern}&latestOnly=true&deleted={deleted}"))
             .await?;
+        // A registry that cannot answer this question seems to be empty, so ask for its subjects.
+        if latest.is_empty() {
+            let deleted = if deleted { Deleted::Included } else { Deleted::Omitted };
+            latest = self.latest_versions(prefix.unwrap_or_default(), deleted).await?;
+        }
+
         let mut summaries = Vec::new();
         let mut rows = Vec::new();
         for entry in &latest {

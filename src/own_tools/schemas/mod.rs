@@ -1,7 +1,9 @@
 //! `vltava schemas`: the schemas of a registry, through Confluent's interface alone, so that it serves any such
 //! registry. `look` reads, `change` writes, and `transfer` moves all schemas to a file and back.
+//! `listing` finds out which schemas there are.
 
 mod change;
+mod listing;
 mod look;
 mod transfer;
 
@@ -13,7 +15,7 @@ use vltava_tools::argparse::Parsed;
 use vltava_tools::clients::registry::{self, Registry};
 use vltava_tools::clients::registry_choice;
 use vltava_tools::help::commands::schemas::SCHEMAS as TOOL;
-use vltava_tools::{guesses, profiles, say, tool, user_file};
+use vltava_tools::{guesses, output, profiles, say, tool, user_file};
 
 /// The options that only some commands have, with those commands.
 const COMMANDS_BY_OPTION: [(&str, &[&str]); 11] = [
@@ -63,7 +65,15 @@ impl From<Refusal> for Failure {
 pub(crate) fn run(args: &[String]) -> i32 {
     command::execute(&TOOL, args, async |parsed| {
         let outcome = Run { catalog: connect(parsed).await?, parsed }.command().await?;
-        say(&if parsed.has("json") { format!("{}\n", outcome.json) } else { outcome.text });
+        let text = if parsed.has("json") { format!("{}\n", outcome.json) } else { outcome.text };
+
+        // Other output may end early, as in a pipe to `head`, but a part of an export is worthless.
+        if parsed.arguments.first().is_some_and(|command| command == "export") {
+            output::say_all(&text)
+                .map_err(|error| Failure::new(format!("the output is cut off: {error}")))?;
+        } else {
+            say(&text);
+        }
         Ok(outcome.code)
     })
 }
@@ -104,7 +114,7 @@ pub(super) async fn every_version(
     properties: &tool::Properties,
 ) -> Result<Vec<Value>, Failure> {
     let run = Run { catalog: registry::catalog(properties)?, parsed };
-    Ok(run.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
+    Ok(run.inventory().await?.versions.into_values().collect())
 }
 
 /// The text of a file, or for `-` of the standard input.
@@ -192,15 +202,29 @@ impl Run<'_> {
         let mut entries = Vec::new();
         loop {
             let page = self.get(&format!("{target}&offset={}&limit={PAGE}", entries.len())).await?;
-            match page {
-                // Some registries ignore paging, and return the list from its start again.
-                Value::Array(page)
-                    if page.first().is_some_and(|first| entries.first() != Some(first)) =>
-                {
-                    entries.extend(page)
-                }
-                _ => return Ok(entries),
+            let Value::Array(page) = page else {
+                return Err(Refusal::invalid(format!("the answer to {target} is not a list")));
+            };
+            let Some(first) = page.first() else { return Ok(entries) };
+
+            // Some registries ignore the offset, and return the list from its start again. If they
+            // obey the limit, the rest of the list comes only with a higher one.
+            if entries.first() == Some(first) {
+                return if entries.len() == PAGE {
+                    self.get_whole(target).await
+                } else {
+                    Ok(entries)
+                };
             }
+            entries.extend(page);
+        }
+    }
+
+    /// Reads a list in one request, from a registry that cannot page.
+    async fn get_whole(&self, target: &str) -> Result<Vec<Value>, Refusal> {
+        match self.get(&format!("{target}&limit={}", i32::MAX)).await? {
+            Value::Array(entries) => Ok(entries),
+            _ => Err(Refusal::invalid(format!("the answer to {target} is not a list"))),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::listing::Inventory;
 use super::{Outcome, Run, optional, plain, read};
 use crate::command::{Failure, counted};
 use vltava_protocol::collect::CollectMap;
@@ -107,36 +108,30 @@ fn with_context(name: &str, refusal: Refusal) -> Refusal {
 
 impl Run<'_> {
     /// Reads all versions of all subjects, including the soft-deleted ones, and the names that are
-    /// aliases of subjects. The prefix `:*:` in the requests, which is `%3A%2A%3A` in a URL, selects
-    /// the subjects of all contexts.
+    /// aliases of subjects.
     async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
-        // A version is soft-deleted if it is among all versions, but not among the live ones. List
-        // all versions first, so that one that is registered in between is not taken for deleted.
-        let listed = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?;
-        let live = self.get_all("/schemas?subjectPrefix=%3A%2A%3A&aliases=true").await?;
-        let aliases = live
-            .iter()
-            .filter_map(|entry| entry["aliases"].as_array())
-            .flatten()
-            .map(plain)
-            .collect();
-        let live: BTreeSet<_> = live
-            .iter()
-            .map(|entry| (plain(&entry["subject"]), entry["version"].as_i64()))
-            .collect();
+        let Inventory { versions: listed, live, aliases } = self.inventory().await?;
 
-        let mut versions = BTreeMap::new();
-        for described in listed {
+        let mut versions = Vec::new();
+        for (key, described) in listed {
             let mut version = serde_json::from_value::<Version>(described).map_err(|error| {
                 Failure::new(format!("the registry's list of schemas is invalid: {error}"))
             })?;
-            version.deleted = !live.contains(&(version.subject.clone(), Some(version.version)));
+            if version.key() != key || !version.content.get("schema").is_some_and(Value::is_string)
+            {
+                let (subject, number) = key;
+                return Err(Failure::new(format!(
+                    "the registry lists {subject}, version {number}, but does not return its schema"
+                )));
+            }
+
+            version.deleted = !live.contains(&key);
             version
                 .content
                 .retain(|name, value| CONTENT.contains(&name.as_str()) && !value.is_null());
-            versions.insert(version.key(), version);
+            versions.push(version);
         }
-        Ok((versions.into_values().collect(), aliases))
+        Ok((versions, aliases))
     }
 
     /// The mode that is set for a subject or a context itself, not inherited.
