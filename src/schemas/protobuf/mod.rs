@@ -2,8 +2,8 @@
 //!
 //! Read in this order:
 //! 1. `tree`: a file as it was written. `names`: the types of all files of a schema, with `bundled` behind them.
-//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`
-//!    and `check_options`.
+//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`,
+//!    `check_imports` and `check_options`.
 //! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
 //! 4. `compare`: compatibility.
 //! 5. Records: `wire`, `table`, `decode`, `encode`, `time`. `tags` and `mask` hide tagged fields.
@@ -16,6 +16,7 @@
 
 mod bundled;
 mod check;
+mod check_imports;
 mod check_options;
 mod compare;
 mod cursor;
@@ -223,7 +224,8 @@ impl ProtobufSchema {
     }
 
     pub(super) fn check_fields(&self) -> Result<()> {
-        check::numbers(&self.file)
+        check::numbers(&self.file)?;
+        check_imports::used_types(self)
     }
 
     pub(super) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value> {

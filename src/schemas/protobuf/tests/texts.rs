@@ -172,6 +172,31 @@ fn validate_fields_checks_numbers() {
 }
 
 #[test]
+fn validate_fields_demands_the_import_of_each_used_type() {
+    let money = proto3("message Money {}");
+    let passing_on = proto3("import public \"money.proto\";");
+    let keeping = proto3("import \"money.proto\";");
+    let references =
+        [("money.proto", &*money), ("passing.proto", &*passing_on), ("keeping.proto", &*keeping)];
+    let check = |text: &str| parse_with(&proto3(text), &references).unwrap().check_fields();
+
+    for user in [
+        "message M { Money price = 1; }",
+        "message M { message N { map<string, Money> prices = 1; } }",
+        "message M {} service S { rpc Get (M) returns (Money); }",
+    ] {
+        check(&format!("import \"money.proto\"; {user}")).unwrap();
+        check(&format!("import \"passing.proto\"; {user}")).unwrap();
+        assert_refused(check(&format!("import \"keeping.proto\"; {user}")), "is not imported");
+        assert_refused(check(user), "'Money' is not imported");
+    }
+
+    let user = "message M { google.protobuf.Timestamp at = 1; }";
+    check(&format!("import \"google/protobuf/timestamp.proto\"; {user}")).unwrap();
+    assert_refused(check(user), "is not imported");
+}
+
+#[test]
 fn types_come_from_references_and_from_bundled_files() {
     let text = proto3(
         "package a.b; import \"c.proto\"; message M { C c = 1; google.type.Money m = 2; .confluent.type.Decimal d = 3; }",
