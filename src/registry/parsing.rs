@@ -270,8 +270,8 @@ impl Draft {
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let sent = &self.content;
-        let candidates =
-            || versions.iter().copied().filter(|version| self.has_same_contract(version));
+        let with_same_contract = self.with_same_contract(versions);
+        let candidates = || with_same_contract.iter().copied();
         let has_same_references = |version: &Version| version.content.references == sent.references;
         let with_text = |text: &str| {
             candidates()
@@ -310,10 +310,10 @@ impl Draft {
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let references: BTreeSet<_> = self.content.references.iter().collect();
+        let with_same_contract = self.with_same_contract(versions);
         let candidates = || {
-            versions.iter().copied().filter(|version| {
-                self.has_same_contract(version)
-                    && version.content.references.iter().collect::<BTreeSet<_>>() == references
+            with_same_contract.iter().copied().filter(|version| {
+                version.content.references.iter().collect::<BTreeSet<_>>() == references
             })
         };
         let with_text = |text: String| {
@@ -334,6 +334,16 @@ impl Draft {
         // same descriptor.
         let sent_hash = hash(&self.schema.normalized_descriptor()?);
         candidates().find(|version| descriptor_hash(scope, version) == Some(sent_hash))
+    }
+
+    /// Returns those of `versions` that have this schema's contract. The exact matches come first,
+    /// and then those that differ by the version-number property. Each part keeps its order.
+    fn with_same_contract<'a>(&self, versions: &[&'a Arc<Version>]) -> Vec<&'a Arc<Version>> {
+        let number = self.content.property(VERSION_PROPERTY);
+        let mut matching = versions.to_vec();
+        matching.retain(|version| self.has_same_contract(version));
+        matching.sort_by_key(|version| version.content.property(VERSION_PROPERTY) != number);
+        matching
     }
 
     /// Whether schema type, rules and metadata equal those of `version`. One side may lack the version-number property.

@@ -103,13 +103,13 @@ fn merge_contract(
 pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     let subject = call.subject(name, Need::Read)?;
     let with_deleted = call.target.flag("deleted");
-    let content = Sent::read(call, &subject)?.content;
+    let sent = Sent::read(call, &subject)?;
 
     // Only an error in the subject itself is reported, and only if no other context has the schema.
     let mut invalid = None;
-    if !content.text.trim().is_empty() {
+    if !sent.content.text.trim().is_empty() {
         for candidate in call.in_all_contexts(&subject) {
-            match look_up_in(call, &candidate, content.clone(), with_deleted) {
+            match look_up_in(call, &candidate, &sent, with_deleted) {
                 Ok(Some(version)) => return call.show_whole(version),
                 Err(fault) if candidate == subject => invalid = Some(fault),
                 _ => {}
@@ -122,26 +122,33 @@ pub(super) fn look_up(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     }))
 }
 
-/// Returns the newest version of `subject` that equals `content`, exactly or after normalization.
+/// Returns the version of `subject` that equals the `sent` schema, exactly or after normalization.
+/// Of several, the one with the number that the request names wins, and else the newest exact match.
 fn look_up_in<'a>(
     call: &Call<'a>,
     subject: &str,
-    content: Content,
+    sent: &Sent,
     with_deleted: bool,
 ) -> Result<Option<&'a Arc<Version>>, Fault> {
     let state = call.state;
     let settings = call.settings(subject);
     // The draft is the sent schema, parsed and printed as it would be stored. It is parsed
     // leniently, since a stored schema may fail the checks for new ones.
-    let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
+    let mut draft =
+        Draft::new(call.scope, subject, sent.content.clone(), lenient(call, &settings))?;
     let versions: Vec<_> = state
         .versions(subject)
         .iter()
         .rev()
         .filter(|version| with_deleted || !version.is_deleted)
         .collect();
+    let named =
+        Vec::from_iter(versions.iter().copied().filter(|version| version.number == sent.number));
     let find = |draft: &Draft| {
-        draft.find(call.scope, &versions).or_else(|| draft.find_normalized(call.scope, &versions))
+        draft
+            .find(call.scope, &named)
+            .or_else(|| draft.find(call.scope, &versions))
+            .or_else(|| draft.find_normalized(call.scope, &versions))
     };
     if let Some(version) = find(&draft) {
         return Ok(Some(version));

@@ -42,6 +42,19 @@ fn old_clients_get_only_the_fields_that_they_know() {
 }
 
 #[test]
+fn an_exact_match_wins_over_a_later_numbered_copy() {
+    let mut registry = Registry::default();
+    let bare = record("A", &["a"]);
+    let numbered = and(bare.clone(), "version", json!(2));
+    assert_eq!(registry.register("s", &bare)["id"], 1);
+    assert_eq!(registry.register("s", &numbered)["id"], 2);
+
+    assert_eq!(registry.with("POST /subjects/s", &bare)["id"], 1);
+    assert_eq!(registry.register("s", &bare)["id"], 1);
+    assert_eq!(registry.with("POST /subjects/s", &numbered)["id"], 2);
+}
+
+#[test]
 fn the_level_decides_which_versions_are_compared_and_in_which_direction() {
     // The versions have the fields (a), (a, b) and (a, b, c). Readers need all their fields.
     let passes = |level: &str, fields: &[&str]| {
