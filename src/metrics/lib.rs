@@ -27,6 +27,7 @@ mod software;
 mod spellings;
 mod table;
 mod text;
+mod throughput;
 mod tiering;
 mod topics;
 mod transactions;
@@ -250,6 +251,7 @@ impl Metrics {
     /// The series of the event counters.
     fn event_series(&self, now: Millis) -> Page {
         let Page { mut families, mut tables } = self.topics.page();
+        tables.push(self.topics.rates(now));
         tables.push(self.replication.lags());
         families.push(Family::counter(
             "vltava_fetch_partition_reads_total",

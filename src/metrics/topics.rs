@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
+use crate::throughput::{self, Throughput};
 use crate::{Column, Family, Page, Table};
+use vltava_protocol::types::Millis;
 use vltava_protocol::wire::records::Fault;
 
 /// The counts of one topic.
@@ -22,6 +24,7 @@ pub struct TopicCounts {
     fetch_requests: AtomicU64,
     failed_produce_requests: AtomicU64,
     failed_fetch_requests: AtomicU64,
+    throughput: Throughput,
 }
 
 fn add(counter: &AtomicU64, by: usize) {
@@ -79,6 +82,10 @@ impl TopicCounts {
         self.counters().map(|counter| counter.load(Ordering::Relaxed))
     }
 
+    fn bytes(&self) -> [u64; 2] {
+        [&self.bytes_in, &self.bytes_out].map(|counter| counter.load(Ordering::Relaxed))
+    }
+
     fn absorb(&self, other: &Self) {
         for (counter, value) in self.counters().into_iter().zip(other.values()) {
             counter.fetch_add(value, Ordering::Relaxed);
@@ -117,6 +124,8 @@ pub struct TopicMetrics {
     by_topic: RwLock<HashMap<String, Arc<TopicCounts>>>,
     /// The counts of deleted topics, kept so that the all-topic totals never shrink.
     deleted: TopicCounts,
+    /// The rates of all topics together.
+    throughput: Throughput,
     /// Records without a key for compacted topics.
     keyless: AtomicU64,
     /// Batches with a wrong CRC.
@@ -175,6 +184,19 @@ impl TopicMetrics {
         })
     }
 
+    /// The average bytes per second in and out, by topic and in total.
+    pub(super) fn rates(&self, now: Millis) -> Table {
+        let mut table = Table::new(throughput::COLUMNS);
+        let mut sums = self.deleted.bytes();
+        for (topic, counts) in self.by_topic.read().iter() {
+            let bytes = counts.bytes();
+            counts.throughput.add_rows(&mut table, Some(topic), bytes, now);
+            sums = [sums[0] + bytes[0], sums[1] + bytes[1]];
+        }
+        self.throughput.add_rows(&mut table, None, sums, now);
+        table
+    }
+
     /// The series of Kafka's `BrokerTopicMetrics`, each as a total without labels and by topic.
     pub(super) fn page(&self) -> Page {
         let by_topic = self.by_topic.read();
@@ -230,6 +252,22 @@ mod tests {
         metrics.forget("a");
         assert_eq!(column(0), (2, 11.0));
         assert!(COLUMNS[7].0.contains("failedproducerequests") && column(7).1 == 1.0);
+    }
+
+    #[test]
+    fn rates_have_the_labels_that_kafbat_ui_reads() {
+        let metrics = TopicMetrics::default();
+        metrics.counts("a");
+        metrics.rates(0);
+        metrics.counts("a").records_in(50, 1);
+        let table = metrics.rates(10_000);
+        let rows = Vec::from_iter(table.rows(0, 0).map(|(_, labels, rate)| (labels, rate)));
+        let expected = [
+            (r#"name="BytesInPerSec",topic="a""#, 5.0),
+            (r#"name="BytesInPerSec""#, 5.0),
+            (r#"name="BytesOutPerSec""#, 0.0),
+        ];
+        assert_eq!(rows, expected);
     }
 
     #[test]

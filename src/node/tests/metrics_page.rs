@@ -90,7 +90,8 @@ fn series(page: Page) -> Series {
                 let pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
                 pairs.map(|(name, _)| name.to_owned()).collect()
             };
-            let labels = table.rows(column, 0).last().map(|(_, labels, _)| names(labels));
+            let rows = table.rows(column, 0).map(|(_, labels, _)| names(labels));
+            let labels = rows.max_by_key(Vec::len);
             series.insert((*name).to_owned(), (labels, *help));
         }
     }
@@ -168,6 +169,7 @@ async fn use_everything(node: &Node) {
     metrics.authentication.failed_handshake(&listener, "expired");
     metrics.cleaner.uncleanable(vec![("/data".to_owned(), 1, 1)]);
     metrics.dead_letters.sent(GROUP, 1, true);
+    metrics.topics.counts("t").records_in(1, 1);
     metrics
         .replication
         .fetcher(2, 0)
