@@ -43,7 +43,12 @@ FAILURES = {
     ),
     "configs $B --alter --user ann --delete-config SCRAM-SHA-512": (1, "stderr", "credential that does not exist"),
     "topics $B --create --topic t": (1, "stdout", "already exists"),
-    "topics $B --list --command-config unused.properties": (0, "stderr", "clear text"),
+    "topics $B --list --command-config unused.properties": (0, "stdout", "t\n"),
+    "share-groups $B --delete-offsets --group shared --topic nothing": (
+        0,
+        "stdout",
+        "Error: This server does not host",
+    ),
     "get-offsets $B --topic nothing": (1, "stderr", "Error occurred: Could not match any"),
     "client-metrics $B --alter --name m --interval 1": (1, "stdout", "Error while executing"),
     "reassign-partitions $B --generate --topics-to-move-json-file topics.json --broker-list 7": (
@@ -59,10 +64,13 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
     home = tmp_path_factory.mktemp("names")
     for name, text in FILES.items():
         (home / name).write_text(text)
-    node = Node(str(home / "data"), "offsets.topic.num.partitions=1").start()
+    node = Node(
+        str(home / "data"), "offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"
+    ).start()
     try:
         shell = Installation(home, node.address)
         shell.ok("vltava topics $B --create --topic t --partitions 2 && echo a | vltava console-producer $B --topic t")
+        shell.ok("vltava share-groups $B --reset-offsets --group shared --topic t --to-earliest --execute")
         yield shell
     finally:
         node.end()

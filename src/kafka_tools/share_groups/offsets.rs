@@ -168,6 +168,11 @@ pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), F
         }
     }
 
+    // After a failed topic, Kafka's tool still exits with 0. Under Vltava's conventions it fails.
+    if topics.values().any(Option::is_some) {
+        vltava_tools::output::note_soft_failure();
+    }
+
     let rows = Vec::from_iter(topics);
     let status =
         |error: Option<_>| error.map_or("Successful".to_owned(), |error| format!("Error: {error}"));
