@@ -2,8 +2,8 @@
 
 use serde_json::{Deserializer, Value};
 
-use vltava_tools::complain;
 use vltava_tools::options::Exception;
+use vltava_tools::output::remark;
 
 /// The JSON value that `text` begins with; the error is what is wrong with it, and where.
 ///
@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     let rest = text.get(values.byte_offset()..).unwrap_or_default().trim();
     if !rest.is_empty() {
         let shown: String = rest.chars().take(40).collect();
-        complain(&format!("Warning: ignored the text after the JSON value: {shown}\n"));
+        remark(&format!("ignored the text after the JSON value: {shown}"));
     }
     Ok(value)
 }

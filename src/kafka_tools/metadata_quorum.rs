@@ -241,7 +241,7 @@ async fn warn_of_refusal(
 ) {
     let asked = tokio::time::timeout(Duration::from_secs(5), quorum::describe(cluster)).await;
     let Ok(Ok(quorum)) = asked else {
-        return vltava_tools::output::warn(
+        return vltava_tools::output::remark(
             "The quorum cannot be described, so the change is not checked.",
         );
     };
@@ -250,7 +250,7 @@ async fn warn_of_refusal(
     let why =
         if is_static { Some("the quorum is static (kraft.version=0)") } else { refusal(&voters) };
     if let Some(why) = why {
-        vltava_tools::output::warn(&format!("The real run would fail: {why}."));
+        vltava_tools::output::remark(&format!("The real run would fail: {why}."));
     }
 }
 

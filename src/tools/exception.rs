@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::output::{complain, note_failure, note_soft_failure};
+use crate::output::{complain, may_remark, note_failure, note_soft_failure};
 use vltava_client::ClientError;
 use vltava_client::producer::ProducerError;
 use vltava_protocol::error::ErrorCode;
@@ -62,6 +62,11 @@ impl Exception {
     }
 
     fn print(&self) {
+        // Kafka's tools give no advice, and a script may take the last line for the error.
+        if !may_remark() {
+            return complain(&format!("{self}\n"));
+        }
+
         let advice = ADVICE
             .iter()
             .find(|(code, _)| exception_class(*code) == self.class)

@@ -196,7 +196,7 @@ impl Usage {
             if action.is_some() {
                 return Err(format!("{stray}."));
             }
-            output::warn(&format!("{stray}, and is ignored. A value with spaces needs quotes."));
+            output::remark(&format!("{stray}, and is ignored. A value with spaces needs quotes."));
         }
         Ok(())
     }

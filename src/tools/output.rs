@@ -53,7 +53,15 @@ pub fn may_remark() -> bool {
     !convention::is_kafkas() || std::io::stderr().is_terminal()
 }
 
-/// Prints a warning on standard error.
+/// Prints a warning that Kafka's tool does not print, unless a script for Kafka may be reading.
+pub fn remark(text: &str) {
+    if may_remark() {
+        warn(text);
+    }
+}
+
+/// Prints a warning on standard error. In Kafka's tools, use it only where Kafka's own tool warns
+/// too, and [`remark`] everywhere else.
 pub fn warn(text: &str) {
     complain(&format!("Warning: {text}\n"));
 }

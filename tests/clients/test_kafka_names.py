@@ -20,6 +20,9 @@ FILES = {
     "topics.json": '{"version": 1, "topics": [{"topic": "t"}]}',
     "negative.csv": "t,0,-1\n",
     "unused.properties": "sasl.mechanism=PLAIN\n",
+    "shared.properties": "acks=all\nschema.registry.url=unused\nmetrics.num.samples=3\n",
+    "followed.json": '{"version": 1, "topics": [{"topic": "t"}]} more',
+    "short.csv": "t,0\n",
 }
 READ = "console-consumer $B --topic t --from-beginning --max-messages 1"
 FAILING = "console-consumer $B --topic t --group new --command-property auto.offset.reset=none"
@@ -58,6 +61,16 @@ FAILURES = {
     ),
 }
 
+# A line that succeeds, and words of a warning that Kafka's tool does not print.
+REMARKS = {
+    "topics $B --list --command-config unused.properties": "clear text",
+    "topics $B --list --command-config shared.properties": "are not used yet",
+    "topics $B --list stray": "is ignored",
+    "reassign-partitions $B --generate --topics-to-move-json-file followed.json --broker-list 1": "ignored the text",
+    "consumer-groups $B --reset-offsets --group g --from-file short.csv --dry-run": "missing numbers",
+    f"metadata-quorum $B remove-controller -i 7 -d {'A' * 21}w --dry-run": "The real run would fail",
+}
+
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Installation]:
@@ -87,6 +100,18 @@ def test_the_name_decides_how_a_failure_ends(shell: Installation, line: str) -> 
         assert shell.run(f"{name} {rest}").returncode == 1
 
 
+@pytest.mark.parametrize("line", REMARKS)
+def test_only_a_person_gets_a_warning_that_kafkas_tool_does_not_print(shell: Installation, line: str) -> None:
+    done = shell.run(f"kafka-{line}")
+    assert (done.returncode, done.stderr) == (0, "") and REMARKS[line] not in done.stdout, done
+    assert REMARKS[line] in shell.remarks(f"kafka-{line}")
+
+
+def test_a_script_gets_an_error_without_advice(shell: Installation) -> None:
+    assert "--if-not-exists" in shell.run("vltava topics $B --create --topic t").stderr
+    assert "--if-not-exists" not in shell.run("kafka-topics $B --create --topic t").stderr
+
+
 def test_each_script_asks_for_kafkas_conventions(tmp_path: Path) -> None:
     shell = Installation(tmp_path)
     assert "usage: " in shell.ok("kafka-topics.sh --help")
@@ -105,7 +130,8 @@ def test_a_dot_deletes_no_other_topic_and_the_advised_pattern_does(shell: Instal
     shell.ok("kafka-topics $B --create --topic x1 --partitions 1")
     until("it is known", lambda: shell.ok("kafka-topics $B --list --topic x."))
     shell.ok("kafka-topics $B --alter --topic x. --partitions 2")
-    assert "as they are: x1. --topic '(x.)'" in shell.run("kafka-topics $B --delete --topic x. --if-exists").stderr
+    assert "as they are: x1. --topic '(x.)'" in shell.remarks("kafka-topics $B --delete --topic x. --if-exists")
+    assert not shell.run("kafka-topics $B --delete --topic x. --if-exists").stderr
     done = shell.run("kafka-topics $B --delete --topic '(x.)'")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 

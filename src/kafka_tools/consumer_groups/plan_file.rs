@@ -10,7 +10,8 @@ use super::reset::Offsets;
 use vltava_protocol::java;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_tools::options::Exception;
-use vltava_tools::{complain, user_file};
+use vltava_tools::output::remark;
+use vltava_tools::user_file;
 
 /// Kafka's CSV writer quotes longer values whatever they contain.
 const UNQUOTED_MAX: usize = 24;
@@ -61,7 +62,7 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
         }
         let full_length = if has_group { 4 } else { 3 };
         if split_cells(line)?.len() < full_length {
-            complain(&format!("Warning: using 0 for the missing numbers in line '{line}'\n"));
+            remark(&format!("using 0 for the missing numbers in line '{line}'"));
         }
         let group = group.or_else(|| groups.first().cloned()).unwrap_or_default();
         planned.entry(group).or_default().insert(partition, offset);

@@ -58,7 +58,7 @@ async fn ensure_no_streams_member(
                 return Err(Exception::plain(why));
             }
             // Scripts rely on the exit code of the dry run.
-            vltava_tools::output::warn(&format!("The real run would fail: {why}"));
+            vltava_tools::output::remark(&format!("The real run would fail: {why}"));
             Ok(())
         }
         Ok(_) | Err(ClientError::Unsupported(_)) => Ok(()),

@@ -153,7 +153,7 @@ async fn internal_topics(
         let Some(other) = ids.find(|id| id.len() > options.id.len() && may_own(id, topic)) else {
             return true;
         };
-        output::warn(&format!(
+        output::remark(&format!(
             "{topic} stays, because it may belong to the application {other}. --internal-topics can delete it."
         ));
         false

@@ -15,7 +15,7 @@ use vltava_protocol::types::is_internal_topic;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 use vltava_tools::help::commands::topics::TOPICS;
 use vltava_tools::options::{Exception, Usage};
-use vltava_tools::output::{say_to_scripts, warn};
+use vltava_tools::output::{remark, say_to_scripts};
 use vltava_tools::tool::{self, IncludeList};
 use vltava_tools::{convention, say};
 
@@ -134,7 +134,7 @@ fn spare_lookalikes(
         options.action == Action::Alter && convention::is_kafkas() && spared.len() == matched.len();
     if !spared.is_empty() && !is_pattern {
         matched.retain(|topic| !topic.name.as_ref().is_some_and(|name| spared.contains(name)));
-        warn(&format!(
+        remark(&format!(
             "A dot in a plain name matches only a dot, so these topics stay as they are: {}. --topic '({asked})' \
              matches them too.",
             tool::joined(spared)

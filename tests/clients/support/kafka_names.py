@@ -1,12 +1,16 @@
 """The program under Kafka's names, as an archive and a container image have it."""
 
 import os
+import pty
 import shutil
 import subprocess
 from pathlib import Path
 
 from support import TOP
 from support.node import binary
+
+# Marks the end of what a command has written to a terminal, which has no end of file.
+END = "THE-END"
 
 
 class Installation:
@@ -41,3 +45,26 @@ class Installation:
         done = self.run(line)
         assert done.returncode == 0, done
         return done.stdout
+
+    def remarks(self, line: str) -> str:
+        """What a line that succeeds writes to standard error if that is a terminal. It must be short."""
+        screen, terminal = pty.openpty()
+        try:
+            command = ["sh", "-c", f"{line} && printf {END} >&2"]
+            subprocess.run(
+                command,
+                input=b"",
+                env=self.variables,
+                cwd=self.home,
+                stdout=subprocess.DEVNULL,
+                stderr=terminal,
+                timeout=120,
+                check=True,
+            )
+            shown = b""
+            while not shown.endswith(END.encode()):
+                shown += os.read(screen, 4096)
+            return shown.decode().removesuffix(END)
+        finally:
+            os.close(screen)
+            os.close(terminal)

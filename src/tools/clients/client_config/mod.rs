@@ -389,7 +389,7 @@ pub(super) fn with_references_resolved(
         for warning in
             resolve_references(&mut given, &variables.collect_map()).map_err(config_exception)?
         {
-            crate::output::warn(&warning);
+            crate::output::remark(&warning);
         }
     }
     Ok(given)
@@ -406,7 +406,7 @@ fn warn_once(names: &[&str], what: &str) {
     let new: Vec<_> =
         names.iter().copied().filter(|name| told.insert((*name).to_owned())).collect();
     if !new.is_empty() {
-        crate::output::warn(&format!("These configurations '[{}]' {what}", new.join(", ")));
+        crate::output::remark(&format!("These configurations '[{}]' {what}", new.join(", ")));
     }
 }
 
