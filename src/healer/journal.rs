@@ -66,7 +66,9 @@ impl Move {
     pub(super) fn reason(&self) -> String {
         match self.cause {
             Cause::Gone => format!("broker {} is gone", self.from),
-            Cause::Failed => format!("a log directory of broker {} has failed", self.from),
+            Cause::Failed => {
+                format!("replicas in a log directory of broker {} are offline", self.from)
+            }
             Cause::Disk => format!("a disk of broker {} is too full", self.from),
             Cause::Empty => format!("broker {} has far fewer replicas than its share", self.to),
             Cause::Load => format!("broker {} has much more traffic than the average", self.from),

@@ -369,6 +369,19 @@ fn only_the_replicas_of_a_failed_log_directory_are_replaced() {
 }
 
 #[test]
+fn a_full_disk_is_not_called_failed() {
+    let mut model = Model::new(&[""; 4], 3);
+    model.foreign.insert(2, 100 * GB);
+    for partition in model.view.layout.partitions.values_mut().step_by(4) {
+        partition.in_sync.retain(|id| *id != 2);
+        partition.offline.push(2);
+    }
+    model.run(1);
+    assert!(model.says(Kind::Waits, "a disk of broker 2 is full"));
+    assert!(!model.says(Kind::Waits, "failed"));
+}
+
+#[test]
 fn no_move_begins_that_cannot_complete_under_its_throttle() {
     let mut model = Model::new(&[""; 4], 3);
     model.is_slow = true;

@@ -97,7 +97,7 @@ impl Healer {
         } else {
             let has_failed =
                 partition.is_some_and(|partition| partition.offline.contains(&planned.to));
-            has_failed.then_some("has lost the replica's log directory")
+            has_failed.then_some("cannot use the new replica")
         };
 
         if is_stalled {

@@ -265,6 +265,7 @@ impl Healer {
     /// The brokers whose failed log directories count as lost by now. Adds the remaining wait of the others to `lines`.
     fn brokers_with_lost_dirs(
         &self,
+        view: &View,
         settings: &Settings,
         lines: &mut Vec<Line>,
     ) -> BTreeSet<NodeId> {
@@ -272,8 +273,15 @@ impl Healer {
         for (id, since) in &self.failed_since {
             let left_ms = settings.gone_ms - (self.now - since);
             if left_ms > 0 {
-                let reason =
-                    format!("a log directory of broker {id} has failed, and may still be repaired");
+                // The metadata does not tell a failed disk from one that is full or hangs.
+                let load = view.loads.get(id);
+                let reason = if load.is_some_and(|load| load.total > 0 && load.used >= load.total) {
+                    format!("a disk of broker {id} is full, and may still get room")
+                } else {
+                    format!(
+                        "replicas in a log directory of broker {id} are offline, and may return"
+                    )
+                };
                 let detail = format!("it counts as lost in {} s", left_ms / 1000);
                 lines.push(Line::new(Kind::Waits, reason, detail));
             } else {
@@ -319,7 +327,7 @@ impl Healer {
             Level::On => settings.moves_max.saturating_sub(running.len()),
             _ => LISTED_MAX,
         };
-        let failed = self.brokers_with_lost_dirs(settings, lines);
+        let failed = self.brokers_with_lost_dirs(view, settings, lines);
         let has_lost_nothing = self.gone.is_empty() && failed.is_empty();
         let is_healthy = has_lost_nothing && self.relieving.is_empty() && self.filling.is_empty();
         if limit == 0 || (is_healthy && !is_uneven) {
