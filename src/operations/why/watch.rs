@@ -4,7 +4,7 @@
 //! is a range of offsets with only transaction markers and aborted records. It looks like a lag,
 //! because many clients never commit past it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::time::Duration;
 
@@ -122,15 +122,8 @@ async fn sample(
     // A record from before this time has waited too long if it is not committed yet.
     let recent_since = Clock::System.now().saturating_sub(facts.patience_ms).max(0);
     let partitions = Vec::from_iter(facts.partitions.keys().cloned());
-    let asking = cluster.retry(async |cluster| {
-        topics::refresh(cluster, &partitions).await?;
-        Ok([
-            known_offsets(cluster, partitions.clone(), EARLIEST, READ_UNCOMMITTED).await?,
-            known_offsets(cluster, partitions.clone(), LATEST, READ_COMMITTED).await?,
-            known_offsets(cluster, partitions.clone(), LATEST, READ_UNCOMMITTED).await?,
-            known_offsets(cluster, partitions.clone(), recent_since, READ_UNCOMMITTED).await?,
-        ])
-    });
+    let asking =
+        cluster.retry(async |cluster| read_offsets(cluster, &partitions, recent_since).await);
     let [starts, stables, ends, recent] = asking.await?;
     // Read the commits after the log start offsets. In the other order, records that are committed
     // and deleted between the two requests would seem to have been deleted unread.
@@ -149,6 +142,33 @@ async fn sample(
             recent.get(partition).map_or(0, |&offset| if offset < 0 { end } else { offset });
     }
     Ok(())
+}
+
+/// Reads four offsets of each partition whose leader answers: its start, its last stable offset,
+/// its end, and the first offset with a timestamp from `recent_since` on.
+///
+/// A stable offset is below its end only if a transaction holds it back.
+async fn read_offsets(
+    cluster: &mut Cluster,
+    partitions: &[TopicPartition],
+    recent_since: Millis,
+) -> Result<[BTreeMap<TopicPartition, Offset>; 4], ClientError> {
+    topics::refresh(cluster, partitions).await?;
+    let starts = known_offsets(cluster, partitions.to_vec(), EARLIEST, READ_UNCOMMITTED).await?;
+
+    // Read the ends first. In the other order, the records that arrive between the two requests
+    // would seem to be hidden by a transaction.
+    let ends = known_offsets(cluster, partitions.to_vec(), LATEST, READ_UNCOMMITTED).await?;
+    let mut stables = known_offsets(cluster, partitions.to_vec(), LATEST, READ_COMMITTED).await?;
+    for (partition, stable) in &mut stables {
+        if let Some(&end) = ends.get(partition) {
+            *stable = end.min(*stable);
+        }
+    }
+
+    let recent =
+        known_offsets(cluster, partitions.to_vec(), recent_since, READ_UNCOMMITTED).await?;
+    Ok([starts, stables, ends, recent])
 }
 
 /// For each partition whose lag would be reported, checks whether the lag begins with offsets that
@@ -208,4 +228,36 @@ async fn history(cluster: &mut Cluster, facts: &Facts) -> Vec<Event> {
         event.group == facts.group || is_change
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_client::{Settings, testing};
+    use vltava_protocol::wire::api_key::ApiKey;
+    use vltava_protocol::wire::messages::metadata::MetadataRequest;
+
+    #[test]
+    fn records_that_arrive_during_a_sample_do_not_look_like_a_transaction() {
+        // A partition without transactions, which grows by a record between any two requests.
+        let mut end = 0;
+        let versions = [(ApiKey::Metadata, 9), (ApiKey::ListOffsets, 7)];
+        let serving = testing::serve(&versions, move |asked| {
+            if asked.key == ApiKey::Metadata {
+                let metadata = testing::metadata(&[(1, asked.port)], "t", &[1]);
+                return asked.answer::<MetadataRequest>(&metadata);
+            }
+            end += 1;
+            asked.answer_offsets(|_, _| Ok(end))
+        });
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let [_, stables, ends, _] = runtime.expect("a runtime").block_on(async {
+            let mut cluster = Cluster::new(&serving.await, Settings::default(), PAUSE);
+            let partitions = [TopicPartition::new("t", 0)];
+            read_offsets(&mut cluster, &partitions, 0).await.expect("the node answers")
+        });
+        assert_eq!(ends.len(), 1);
+        assert_eq!(stables, ends);
+    }
 }
