@@ -17,6 +17,8 @@ use vltava_tools::time::parse_moment;
 const SINCE_MS: Millis = 24 * 3_600_000;
 /// The longest pause between equal events of several nodes or partitions that share a line.
 const TOGETHER_MS: Millis = 30_000;
+/// The longest time from the first to the last start or stop of the nodes that share a line.
+const AT_ONCE_MS: Millis = 5_000;
 /// The longest pause between equal rebalances of a group that share a line.
 const REPEATED_MS: Millis = 30 * 60_000;
 /// The number of the latest lines that an event may join.
@@ -81,7 +83,8 @@ impl Line {
             Kind::Gap if is_same => {}
             Kind::InSync | Kind::OutOfSync if merged.absorb(event) => {}
             Kind::Node
-                if merged.brokers.is_disjoint(&event.brokers)
+                if event.time.saturating_sub(merged.time) <= AT_ONCE_MS
+                    && merged.brokers.is_disjoint(&event.brokers)
                     && node_action(event)
                         .is_some_and(|action| node_action(merged) == Some(action)) =>
             {
@@ -137,20 +140,49 @@ fn merge_into_lines(events: Vec<Event>, shows_all: bool) -> Vec<Line> {
 }
 
 /// Merges `event` into one of the latest `lines`, if one says the same. Returns whether it did.
+///
+/// A line says that its events happened together. So no event joins a line that a later line has
+/// overtaken: a node that stops after another node has returned was never down together with it.
 fn merge_into_recent(lines: &mut [Line], event: &Event) -> bool {
-    for line in lines.iter_mut().rev().take(COMPARED_MAX) {
-        // An event must not join a line that lies before another event of the same node. Otherwise
-        // a node's return could be printed before its loss.
-        let is_barrier =
-            event.kind != Kind::Rebalance && !line.event.brokers.is_disjoint(&event.brokers);
-        if line.absorb(event) {
+    if event.kind == Kind::Rebalance {
+        return lines.iter_mut().rev().take(COMPARED_MAX).any(|line| line.absorb(event));
+    }
+    if !matches!(event.kind, Kind::Node | Kind::InSync | Kind::OutOfSync | Kind::Gap) {
+        return false;
+    }
+
+    for index in (0..lines.len()).rev().take(COMPARED_MAX) {
+        let (earlier, later) = lines.split_at_mut(index + 1);
+        let line = &mut earlier[index];
+        let is_candidate = line.event.kind == event.kind
+            && event.time.saturating_sub(line.last) <= TOGETHER_MS
+            && !later.iter().any(|next| overtakes(&next.event, &line.event));
+        if is_candidate && line.absorb(event) {
             return true;
         }
-        if is_barrier {
+        // Joining an even earlier line could print a node's return before its loss.
+        if overtakes(event, &line.event) {
             break;
         }
     }
     false
+}
+
+/// Whether the `later` event may have ended the state that the `earlier` one reports, because it
+/// concerns the same node, or has the opposite news about the in-sync replicas of a partition.
+fn overtakes(later: &Event, earlier: &Event) -> bool {
+    if !later.brokers.is_disjoint(&earlier.brokers) {
+        return true;
+    }
+
+    let is_opposite = matches!(
+        (&later.kind, &earlier.kind),
+        (Kind::InSync, Kind::OutOfSync) | (Kind::OutOfSync, Kind::InSync)
+    );
+    is_opposite
+        && later.topics.iter().any(|(topic, partitions)| {
+            earlier.topics.get(topic).is_some_and(|others| !others.is_disjoint(partitions))
+        })
 }
 
 /// Formats the events by day, and then the notes on gaps in the history. Equal events share a line,
@@ -176,4 +208,47 @@ fn text(answer: Answer, since: Millis, shows_all: bool) -> String {
         let _ = writeln!(text, "{gap}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(second: Millis, id: i32, action: &str) -> Event {
+        let event = Kind::Node.event(format!("node {id} {action}")).with_node(id);
+        Event { time: second * 1_000, ..event }
+    }
+
+    fn lines(events: impl Into<Vec<Event>>) -> Vec<String> {
+        let shows_all = false;
+        merge_into_lines(events.into(), shows_all).iter().map(Line::text).collect()
+    }
+
+    #[test]
+    fn nodes_share_a_line_only_if_they_were_down_together() {
+        let roll = [(1, "stopped"), (1, "started"), (2, "stopped"), (2, "started")];
+        assert_eq!(lines(roll.map(|(id, action)| node(0, id, action))).len(), 4);
+
+        let outage = [(1, "stopped"), (2, "stopped"), (1, "started"), (2, "started")];
+        assert_eq!(
+            lines(outage.map(|(id, action)| node(0, id, action))),
+            ["nodes 1, 2 stopped", "nodes 1, 2 started"]
+        );
+    }
+
+    #[test]
+    fn killed_nodes_that_return_one_by_one_keep_their_own_times() {
+        assert_eq!(lines([node(0, 1, "started"), node(20, 2, "started")]).len(), 2);
+    }
+
+    #[test]
+    fn partitions_share_a_line_only_if_they_refused_writes_together() {
+        let refused = |number| Kind::OutOfSync.event("refused").with_partition("t", number);
+        let accepted = |number| Kind::InSync.event("accepted").with_partition("t", number);
+        assert_eq!(lines([refused(0), accepted(0), refused(1), accepted(1)]).len(), 4);
+        assert_eq!(
+            lines([refused(0), refused(1), accepted(0), accepted(1)]),
+            ["t-0, t-1: refused", "t-0, t-1: accepted"]
+        );
+    }
 }
