@@ -318,8 +318,9 @@ impl QuorumActor {
         if fetched.code.is_none() {
             self.following.failing_since = None;
         }
-        // Each reason for a failure is logged only once. After a success, log them again.
-        if self.quorum.objection().is_none() {
+        // Each reason for a failure is logged only once. After a success, log them again. An answer
+        // with an error is no success: without a quorum, the surviving voters send one at each try.
+        if fetched.code.is_none() && self.quorum.objection().is_none() {
             self.following.logged_failures.clear();
         }
 
