@@ -374,6 +374,14 @@ groups:
           summary: "{{ $labels.instance }} is running out of room, files or connections"
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
+      - alert: VltavaControllerHasNoVote
+        expr: vltava_conditions{code="controller-without-vote"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports a controller that is not a voter"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
+
       - alert: VltavaTenantRunsOut
         expr: vltava_conditions{code="tenant-fills"} > 0
         for: 2m

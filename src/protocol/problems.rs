@@ -65,6 +65,10 @@ pub enum Code {
     OtherHistory,
     /// The cluster has two quorums of controllers.
     SecondQuorum,
+    /// The node reaches no active controller.
+    NoController,
+    /// A registered controller is not among the voters of the quorum.
+    ControllerWithoutVote,
     /// Logs are offline, and stay so until somebody acts.
     LogsOffline,
     /// A coordinator cannot load its partitions.
@@ -163,6 +167,8 @@ impl Code {
         Self::MasterKeyUnconfirmed,
         Self::OtherHistory,
         Self::SecondQuorum,
+        Self::NoController,
+        Self::ControllerWithoutVote,
         Self::LogsOffline,
         Self::CoordinatorFailed,
         Self::ObjectStore,
@@ -233,6 +239,8 @@ impl Code {
             | Self::TableDiffers
             | Self::TableUnmasked
             | Self::ConnectionRefused
+            | Self::NoController
+            | Self::ControllerWithoutVote
             | Self::Service => Severity::Attention,
             Self::LogsKept
             | Self::TableRejects

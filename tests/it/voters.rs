@@ -63,6 +63,36 @@ fn a_controller_joins_and_the_leader_leaves_while_clients_work() {
 }
 
 #[test]
+fn the_status_names_a_missing_vote_and_then_the_voters_that_are_down() {
+    let mut cluster = Cluster::dynamic(1, &[]);
+    let await_status = |cluster: &Cluster, words: &[&str]| {
+        until("the status has the words", || {
+            let status = cluster.tool("cluster status", &[], "");
+            words.iter().all(|word| status.contains(word))
+        });
+    };
+    cluster.await_healthy();
+    let active = cluster.active_controller();
+    let others = Vec::from_iter((3001..=3003).filter(|id| *id != active));
+
+    until("it is removed", || cluster.remove_controller(others[0]).contains("Removed KRaft"));
+    let headline = format!("controller {} is not a voter: the quorum has 2 voters", others[0]);
+    await_status(&cluster, &[": degraded", &headline, "add-controller"]);
+    until("it is added", || cluster.add_controller(others[0]).contains("Added controller"));
+    cluster.await_healthy();
+
+    let mut names = Vec::new();
+    for id in others {
+        cluster.kill(id);
+        names.push(format!("controller {id} at "));
+    }
+    await_status(&cluster, &[": failing", "needs 2 of 3 voters", &names[0], &names[1]]);
+    // A controller that answers without a leader must not make a broker warn of the others again.
+    let warnings = cluster.log(1).matches("cannot fetch metadata").count();
+    assert!(warnings <= 20, "{warnings} warnings");
+}
+
+#[test]
 fn configured_voters_move_into_the_log_and_a_lost_disk_is_replaced() {
     let join = ["controller.quorum.auto.join.enable=true", "min.insync.replicas=2"];
     let mut cluster = Cluster::combined(3, &join);

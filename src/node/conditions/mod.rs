@@ -2,9 +2,9 @@
 //!
 //! A condition is a problem ([`vltava_protocol::problems`]) that the node finds without anybody
 //! asking. Several checks run side by side, each at its own pace: `disks`, `security`, `groups`,
-//! `tenants`, and `walk`. Warnings of coming trouble are published in `api::outlook`, from which
-//! requests are answered. All findings go to `machine::ledger`, and from there to the log, the
-//! event history and the metric `vltava_conditions`.
+//! `tenants`, `quorum` and `walk`. Warnings of coming trouble are published in `api::outlook`, from
+//! which requests are answered. All findings go to `machine::ledger`, and from there to the log,
+//! the event history and the metric `vltava_conditions`.
 //!
 //! Invariants:
 //! * Work that grows with the number of partitions or offsets runs on the blocking pool, and the
@@ -15,6 +15,7 @@
 mod disks;
 mod groups;
 mod machine;
+mod quorum;
 mod security;
 mod tenants;
 mod walk;
@@ -64,6 +65,7 @@ async fn run(parts: Arc<NodeParts>) {
     tokio::join!(
         disk_checks,
         security::watch(&parts),
+        quorum::watch(&parts),
         groups::watch(&parts),
         walk::watch(&parts),
         tenants::watch(&parts)

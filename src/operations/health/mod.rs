@@ -56,6 +56,7 @@ pub async fn examine(cluster: &mut Cluster) -> Result<ClusterState, ClientError>
     }
 
     await_catching_up(cluster, &mut seen).await;
+    seen.forget_passed_elections();
     read_topics(cluster, &mut seen).await?;
     Ok(seen)
 }

@@ -39,10 +39,10 @@ impl ClusterState {
         }
 
         // A safeguard notice reports a wrong clock or a misplaced setting. All brokers find the same
-        // one, so it is printed once, with all its nodes.
+        // one, so it is printed once, with all its nodes. The same holds for a lost quorum.
         let mut nodes_by_notice = BTreeMap::<_, Vec<_>>::new();
         for problem in self.troubles() {
-            if problem.code == Code::Safeguard {
+            if matches!(problem.code, Code::Safeguard | Code::NoController) {
                 nodes_by_notice.entry(problem.text).or_default().push(problem.node.to_string());
             } else {
                 let _ = writeln!(text, "node {:<8} {}", problem.node, problem.text);
@@ -79,7 +79,8 @@ impl ClusterState {
             // The end offset is -1 if the leader does not know it.
             let behind = leader_end - voter.log_end_offset.max(0);
             let state = match self.silence(voter) {
-                None => "has never fetched".to_owned(),
+                // The active controller knows only the fetches that it has served itself.
+                None => format!("silent since controller {leader} became active"),
                 Some(ms) if ms >= SILENT_MS => {
                     format!("silent for {} s, {behind} records behind", ms / 1_000)
                 }

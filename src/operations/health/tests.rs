@@ -181,3 +181,25 @@ fn a_broker_that_the_controller_misses_too_is_down() {
     };
     assert_eq!(after(down, "trouble").0, Level::Degraded);
 }
+
+#[test]
+fn a_controller_that_died_before_the_election_is_silent_since_then() {
+    let dead = |seen: &mut ClusterState| {
+        seen.quorum.as_mut().expect("it is there").current_voters[2].last_fetch_timestamp = -1;
+    };
+    assert_eq!(after(dead, "silent").1, "3           silent since controller 1 became active");
+}
+
+#[test]
+fn a_lost_controller_is_reported_once_and_only_while_it_is_lost() {
+    let reported = |change: fn(&mut ClusterState)| {
+        let mut seen = seen();
+        seen.problems.extend([2, 3].map(|id| Code::NoController.problem("is lost").on(id)));
+        change(&mut seen);
+        seen.forget_passed_elections();
+        seen.text().lines().find(|line| line.ends_with("is lost")).map(str::to_owned)
+    };
+    assert_eq!(reported(|_| ()), None);
+    assert_eq!(reported(|seen| seen.quorum = None).as_deref(), Some("node 2,3      is lost"));
+    assert_eq!(reported(|seen| seen.stale = [3].into()).as_deref(), Some("node 3        is lost"));
+}

@@ -241,6 +241,17 @@ impl ClusterState {
         voters.chain(serving).filter(|id| !has_caught_up(quorum, *id, since)).collect()
     }
 
+    /// Drops the reports that no controller can be reached from the nodes that have caught up with
+    /// an active controller since. Such a report was made during an election that is over.
+    pub(super) fn forget_passed_elections(&mut self) {
+        if self.quorum.is_none() {
+            return;
+        }
+        let stale = &self.stale;
+        self.problems
+            .retain(|problem| problem.code != Code::NoController || stale.contains(&problem.node));
+    }
+
     /// Everything that is wrong with a node or unknown about it, sorted by node id.
     pub fn troubles(&self) -> Vec<Problem> {
         let mut troubles =

@@ -92,7 +92,11 @@ impl Ledger {
             // These problems often pass by themselves, so they are raised only if they last.
             let may_be_brief = matches!(
                 problem.code,
-                Code::NotLeading | Code::CompactionWaits | Code::HealerStuck
+                Code::NotLeading
+                    | Code::CompactionWaits
+                    | Code::HealerStuck
+                    | Code::NoController
+                    | Code::ControllerWithoutVote
             );
             if !entry.is_raised && (!may_be_brief || now - entry.since >= PATIENCE_MS) {
                 entry.is_raised = true;
