@@ -29,7 +29,8 @@ pub async fn recall(
         for event in answer.events {
             // An event that had no room to name all its topics matches a question for any topic,
             // and then comes without topics. Leave it out, since it may not concern this topic.
-            let is_sure = !is_of_topic || !event.topics.is_empty();
+            // A change of a default comes without topics too, but only if the topic inherits it.
+            let is_sure = !is_of_topic || !event.topics.is_empty() || event.change.is_some();
             if event.kind == Kind::Gap || (is_sure && is_wanted(&event)) {
                 events.push(event);
             }

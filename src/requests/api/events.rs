@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::context::Call;
+use super::events_of_topic::AskedTopic;
 use super::permissions::{self, Permission};
 use vltava_protocol::calendar::iso;
 use vltava_protocol::events::{Answer, Class, Event, HIDDEN, Kind, Question};
@@ -111,6 +112,9 @@ async fn add_events(
     rights: &mut CallerRights<'_>,
     answer: &mut Answer,
 ) {
+    let mut topic =
+        question.topic.as_deref().map(|name| AskedTopic::new(name, call.context.image()));
+
     // Only the JSON of a matching event is kept. The events that reach the answer are decoded again.
     let mut has_unnamed_groups = false;
     let mut matching = Vec::new();
@@ -118,7 +122,10 @@ async fn add_events(
         let Ok(event) = decode::<Event>(&*json) else { continue };
         // The events of encrypted groups are stored without the group's name.
         has_unnamed_groups |= event.is_private && event.group == HIDDEN;
-        if is_wanted(&event, question) {
+        if let Some(topic) = &mut topic {
+            topic.note(&event);
+        }
+        if is_wanted(&event, question, topic.as_ref()) {
             // The sort key: the time, the process that recorded the event, and its sequence number.
             matching.push(((event.time, event.run, event.number), json));
         }
@@ -134,7 +141,7 @@ async fn add_events(
     let mut bytes = 0;
     for ((time, ..), json) in matching.into_iter().rev() {
         let Ok(event) = decode(&*json) else { continue };
-        let Some(event) = redact(event, question, rights).await else { continue };
+        let Some(event) = redact(event, topic.as_ref(), rights).await else { continue };
         bytes += json.len();
         if bytes > ANSWER_BYTES_MAX {
             // Round up to the next second, so that the next question includes this event.
@@ -149,8 +156,9 @@ async fn add_events(
     answer.events.reverse();
 }
 
-/// Whether `event` passes the filters of `question`.
-fn is_wanted(event: &Event, question: &Question) -> bool {
+/// Whether `event` passes the filters of `question`, whose topic is `asked`. Any change of a setting
+/// of brokers passes the filter of the topic, because only [`redact`] can tell whether it applies.
+fn is_wanted(event: &Event, question: &Question, asked: Option<&AskedTopic<'_>>) -> bool {
     // A gap may be noticed long after it has begun.
     if event.kind == Kind::Gap {
         return true;
@@ -158,10 +166,12 @@ fn is_wanted(event: &Event, question: &Question) -> bool {
 
     let is_user =
         |user: &String| *user == event.user || event.user.strip_prefix("User:") == Some(user);
-    question
-        .topic
-        .as_ref()
-        .is_none_or(|topic| event.topics.contains_key(topic) || event.lacks_topics())
+    let may_concern = |topic: &AskedTopic<'_>| {
+        event.topics.keys().any(|name| topic.is_meant_by(name, &event.kind))
+            || event.lacks_topics()
+            || (event.topics.is_empty() && event.change.is_some())
+    };
+    asked.is_none_or(may_concern)
         && question.group.as_ref().is_none_or(|group| *group == event.group)
         && question.broker.is_none_or(|id| event.brokers.contains(&id))
         && question.user.as_ref().is_none_or(is_user)
@@ -172,7 +182,7 @@ fn is_wanted(event: &Event, question: &Question) -> bool {
 /// if the whole event is hidden.
 async fn redact(
     mut event: Event,
-    question: &Question,
+    asked: Option<&AskedTopic<'_>>,
     rights: &mut CallerRights<'_>,
 ) -> Option<Event> {
     let CallerRights { cluster, topics, groups } = rights;
@@ -182,9 +192,24 @@ async fn redact(
     }
 
     let sees_cluster = cluster.allow(CLUSTER_NAME, &event.kind).await;
-    // The texts of these kinds may contain further names, which cannot be checked.
-    if matches!(event.kind, Kind::Condition | Kind::Other(_)) && !sees_cluster {
+    // These texts may contain further names, which cannot be checked. The condition of a topic or a
+    // group has all its names in fields.
+    let may_have_names = match event.kind {
+        Kind::Condition => event.topics.is_empty(),
+        Kind::Other(_) => true,
+        _ => false,
+    };
+    if may_have_names && !sees_cluster {
         return None;
+    }
+    // Whether a topic inherits a changed default tells something about the topic's settings.
+    if let Some(topic) = asked
+        && event.topics.is_empty()
+        && event.change.is_some()
+    {
+        let is_shown =
+            sees_cluster && topic.inherits(&event) && topics.allow(topic.name, &event.kind).await;
+        return is_shown.then_some(event);
     }
     // An event without topics is about a group, which was checked above, or about the cluster.
     // Everybody may see that the history has a gap.
@@ -197,11 +222,11 @@ async fn redact(
     let is_cluster_decision =
         sees_cluster && event.class() == Class::Decisions && event.change.is_none();
     // A large event names only some of its topics. The topic in the question may be among the rest.
-    let may_concern_question = question.topic.is_none() || event.lacks_topics();
+    let may_concern_question = asked.is_none() || event.lacks_topics();
 
     // Put back only the topics that are shown. `more` counts the partitions that are not named.
     for (name, partitions) in std::mem::take(&mut event.topics) {
-        if question.topic.as_ref().is_none_or(|topic| *topic == name)
+        if asked.is_none_or(|topic| topic.is_meant_by(&name, &event.kind))
             && topics.allow(&name, &event.kind).await
         {
             event.topics.insert(name, partitions);
@@ -217,7 +242,7 @@ async fn redact(
     }
     // The number of unnamed partitions covers other topics too. So it is left out for a caller who
     // asks about one topic, or may not see the cluster.
-    if question.topic.is_some() || !sees_cluster {
+    if asked.is_some() || !sees_cluster {
         event.forget_unnamed();
     }
     Some(event)

@@ -83,6 +83,7 @@ mod deadline;
 pub mod decision;
 mod dedup;
 mod events;
+mod events_of_topic;
 pub mod fetch_session;
 pub mod forward;
 pub mod injected;
