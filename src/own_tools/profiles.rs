@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::command::{self, Failure, counted};
 use vltava_schemas::catalog::Source;
 use vltava_tools::argparse::Parsed;
-use vltava_tools::clients::registry;
+use vltava_tools::clients::{client_config, registry};
 use vltava_tools::help::commands::cluster::PROFILES as TOOL;
 use vltava_tools::profiles::file::{self, Profile};
 use vltava_tools::profiles::{self, BROKERS};
@@ -255,7 +255,9 @@ async fn test(name: &str) -> Result<(), Failure> {
         for broker in &metadata.brokers {
             cluster.node(broker.node_id).await.map_err(|error| {
                 let why = format!("broker {} cannot be reached: {error}", broker.node_id);
-                Failure::new(format!("{why}. Check its advertised.listeners"))
+                let advice = client_config::advice_for_refusal(&error)
+                    .unwrap_or("Check its advertised.listeners");
+                Failure::new(format!("{why}. {advice}"))
             })?;
         }
         let brokers = counted(metadata.brokers.len(), "broker");

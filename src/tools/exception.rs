@@ -87,7 +87,7 @@ const WHY_ACL: &str =
     "An administrator can find the missing ACL with 'vltava why acl PRINCIPAL OPERATION RESOURCE'.";
 
 /// The next step after the errors that people meet most.
-const ADVICE: [(ErrorCode, &str); 10] = [
+const ADVICE: [(ErrorCode, &str); 11] = [
     (ErrorCode::TopicAuthorizationFailed, WHY_ACL),
     (ErrorCode::GroupAuthorizationFailed, WHY_ACL),
     (ErrorCode::ClusterAuthorizationFailed, WHY_ACL),
@@ -106,6 +106,10 @@ const ADVICE: [(ErrorCode, &str); 10] = [
     (
         ErrorCode::NotEnoughReplicas,
         "Fewer replicas are in sync than min.insync.replicas. 'vltava why isr TOPIC' tells why.",
+    ),
+    (
+        ErrorCode::KafkaStorageError,
+        "'vltava why isr TOPIC' tells which disk or limit is the cause.",
     ),
     (
         ErrorCode::SecurityDisabled,

@@ -13,6 +13,7 @@ from support.access import PLAIN, AccessNode
 from support.history import Operator
 from support.node import stored_records, until, write_properties
 from support.nodes import Nodes, one_controller
+from support.web import tool
 
 
 @pytest.fixture(scope="module")
@@ -66,6 +67,43 @@ def test_a_user_learns_only_the_names_and_the_settings_that_it_may_describe(site
     assert not bob.events() and "lacks Describe on the cluster" in bob.run("events")
     assert bob.run("events --json --topic hidden") == bob.run("events --json --topic absent")
     assert admin.matching("added the ACL .*User:carol Read on Topic hidden")
+
+
+def test_a_topic_has_the_changes_of_the_defaults_that_it_inherited_at_the_time(site: AccessNode) -> None:
+    admin = user(site, "admin")
+    admin.run("topics --create --topic heir")
+    admin.run("configs --alter --broker-defaults --add-config log.retention.bytes=7000001,num.io.threads=9")
+    admin.run("configs --alter --topic heir --add-config retention.bytes=7000002")
+    admin.run("configs --alter --broker-defaults --add-config log.retention.bytes=7000003")
+    changes = [event["change"]["new"] for event in admin.events("--topic heir") if event["change"]]
+    assert changes == ["7000001", "7000002"]
+
+
+def test_a_full_tenant_gets_the_same_story_from_errors_why_and_events(tmp_path: Path) -> None:
+    with AccessNode(tmp_path) as site:
+        admin, alice = user(site, "admin"), user(site, "alice")
+        prefixed = "--topic shop. --resource-pattern-type prefixed"
+        admin.run(f"acls --add --allow-principal User:alice --operation All {prefixed}")
+        admin.run("topics --create --topic shop.orders")
+        admin.run("configs --alter --broker-defaults --add-config quota.disk.shop.=1000")
+        admin.run("console-producer --topic shop.orders", given="x" * 2000)
+        alice.until_told("a tenant has used up its disk space", "--topic shop.orders")
+        assert not user(site, "bob").matching("a tenant")
+        assert admin.matching("set quota.disk.shop.", "--topic shop.orders")
+
+        patient = "retries=1000 request.timeout.ms=500 linger.ms=0 delivery.timeout.ms=1000"
+        for properties in "retries=0", patient:
+            options = [f"--command-property={one}" for one in properties.split()]
+            refused = tool("console-producer", "--topic", "shop.orders", *options, *alice.options, given="tea")
+            assert refused.returncode == 1 and "have reached quota.disk.shop." in refused.stderr, refused
+        for question in "isr shop.orders", "leader shop.orders-0":
+            why = tool("why", *question.split(), *alice.options)
+            assert why.returncode == 1 and "the tenant 'shop.' has used up its disk space" in why.stdout, why
+
+
+def test_a_wrong_password_is_not_blamed_on_the_address(site: AccessNode) -> None:
+    refused = tool("topics", "--list", *user(site, "nobody").options)
+    assert "Check the user's name" in refused.stderr and "Check the address" not in refused.stderr, refused
 
 
 def test_no_secret_gets_into_an_event_a_log_or_the_audit_topic(site: AccessNode) -> None:

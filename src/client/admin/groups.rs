@@ -240,7 +240,9 @@ pub async fn delete(cluster: &mut Cluster, group: &str) -> Result<(), ClientErro
     let request =
         DeleteGroupsRequest { groups_names: vec![group.to_owned()], ..Default::default() };
     let results = cluster.group_coordinator(group).await?.ask(&request).await?.results;
-    results.iter().try_for_each(|result| ClientError::check(result.error_code, None))
+    results
+        .into_iter()
+        .try_for_each(|result| ClientError::check(result.error_code, result.error_message))
 }
 
 /// The start offset, or the error, of each partition of a share group. Retries until the deadline.

@@ -178,6 +178,9 @@ pub(super) struct Queue<T> {
     epoch_start: u64,
     /// The number of producer epoch bumps made for this partition alone.
     epoch_bumps: i32,
+    /// The error of the latest attempt to send a batch, until an attempt succeeds. It explains why
+    /// batches expire, also those that wait behind the refused one.
+    pub(super) last_refusal: Option<String>,
 }
 
 impl<T> Queue<T> {
@@ -191,6 +194,7 @@ impl<T> Queue<T> {
             next_number: 0,
             epoch_start: 0,
             epoch_bumps: 0,
+            last_refusal: None,
         }
     }
 

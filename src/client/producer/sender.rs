@@ -181,6 +181,12 @@ impl<T: Send + 'static> Producer<T> {
             return;
         };
         let code = outcome.as_ref().err().and_then(ClientError::code);
+        match &outcome {
+            Ok(_) => queue.last_refusal = None,
+            // A batch is out of order only because an earlier one was refused, which tells more.
+            Err(_) if code == Some(ErrorCode::OutOfOrderSequenceNumber) => {}
+            Err(error) => queue.last_refusal = Some(error.to_string()),
+        }
         // Nothing is sent again once the transaction has failed, or after `delivery.timeout.ms`.
         let may_resend = self.transaction_error.is_none()
             && batch.opened.elapsed() <= self.settings.delivery_timeout;
@@ -248,13 +254,17 @@ impl<T: Send + 'static> Producer<T> {
         let expired: Vec<_> = self.queues.iter_mut().flat_map(|queue| queue.expire(time)).collect();
         let any_expired = !expired.is_empty();
         for batch in expired {
-            let why = format!(
+            let mut why = format!(
                 "Expiring {} record(s) for {}-{}: no broker has acknowledged them in {} ms.",
                 batch.tags.len(),
                 self.topic,
                 batch.partition,
                 batch.opened.elapsed().as_millis()
             );
+            let queue = self.queues.get(usize::try_from(batch.partition).unwrap_or(0));
+            if let Some(refusal) = queue.and_then(|queue| queue.last_refusal.as_ref()) {
+                why.push_str(&format!(" The last attempt failed: {refusal}"));
+            }
             self.finish(batch, Err(ClientError::Timeout(why).into()));
         }
         any_expired

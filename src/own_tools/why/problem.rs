@@ -1,7 +1,9 @@
 //! The problems of a broker as causes for the partitions that it hosts. Pure.
 
+use crate::units::size;
 use vltava_operations::why::Cause;
 use vltava_protocol::problems::{Code, Problem, Severity};
+use vltava_protocol::tenants::{DISK, Tenant};
 use vltava_protocol::types::{NodeId, TopicPartition};
 
 /// Says why the replica on broker `id` is offline, from the `problems` that brokers report. They are
@@ -48,6 +50,17 @@ pub(super) fn cause(problem: &Problem) -> Option<Cause> {
         _ => return None,
     };
     Some(cause.seen(&problem.text))
+}
+
+/// The cause for the refused writes of a `tenant` that has reached its limit on broker `id`.
+pub(super) fn tenant_cause(id: NodeId, tenant: &Tenant) -> Cause {
+    let prefix = &tenant.prefix;
+    let used = size(tenant.bytes);
+    let limit = size(tenant.bytes_max.unwrap_or_default());
+    Cause::new(format!("the tenant '{prefix}' has used up its disk space, so writes are refused"))
+        .seen(format!("its topics have {used} on broker {id}, and {DISK}{prefix} allows {limit}"))
+        .next("delete records or lower retention.ms where nobody needs the records any more")
+        .next(format!("or have an operator raise {DISK}{prefix} (docs/run/tenants.md)"))
 }
 
 #[cfg(test)]

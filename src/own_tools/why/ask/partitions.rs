@@ -12,7 +12,7 @@ use crate::why::problem::{self, offline_cause};
 use vltava_client::admin::settings::{self, BROKER, TOPIC};
 use vltava_client::admin::topics;
 use vltava_client::offsets::{self, LATEST};
-use vltava_client::{ClientError, Cluster, problems};
+use vltava_client::{ClientError, Cluster, problems, tenants};
 use vltava_operations::health::{self, ClusterState};
 use vltava_operations::why::{Answer, Cause, recall};
 use vltava_planner::layout::Partition;
@@ -35,6 +35,8 @@ use vltava_protocol::wire::records::BatchHeader;
 
 /// The time between two readings of the replicas' end offsets.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The time that a broker has to tell what the tenants use.
+const TENANTS_MAX: Duration = Duration::from_secs(3);
 /// The replica id of a debugging consumer, to which followers also report their log end offset.
 const DEBUGGER: NodeId = -2;
 const RATE: &str = "follower.replication.throttled.rate";
@@ -64,6 +66,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
     // the answer at the end.
     let events = history(cluster, &partitions).await;
     let problems = read_problems(cluster, &partitions).await?;
+    let refusals = full_tenants(cluster, &partitions).await;
 
     // Read the end offsets of the replicas that are out of sync, and of their leaders.
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
@@ -122,7 +125,7 @@ pub(in crate::why) async fn isr(cluster: &mut Cluster, subject: &str) -> Result<
     }
 
     let answer = isr::explain(subject, partition_count, &under_replicated).after(&events);
-    Ok(problems.iter().filter_map(problem::cause).fold(answer, Answer::because))
+    Ok(problems.iter().filter_map(problem::cause).chain(refusals).fold(answer, Answer::because))
 }
 
 /// By how many records the replica on broker `id` is behind its leader, if both have told their `ends`.
@@ -175,6 +178,20 @@ async fn read_problems(
         partitions.iter().any(|(_, partition)| partition.replicas.contains(&problem.node))
     });
     Ok(reported)
+}
+
+/// The causes for which the limits of tenants make these partitions refuse writes. The partitions
+/// belong to one topic. A limit counts on every broker that has one of their replicas.
+async fn full_tenants(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Vec<Cause> {
+    let Some((first, _)) = partitions.first() else { return Vec::new() };
+    let replicas = partitions.iter().flat_map(|(_, partition)| partition.replicas.iter().copied());
+    let brokers = Vec::from_iter(BTreeSet::from_iter(replicas));
+
+    let full = tenants::full_owners(cluster, &brokers, &first.topic, TENANTS_MAX).await;
+    full.iter().map(|(id, tenant)| problem::tenant_cause(*id, tenant)).collect()
 }
 
 fn missing(seen: &ClusterState, subject: &str) -> Failure {
@@ -261,6 +278,7 @@ pub(in crate::why) async fn leader(
     }
 
     let problems = read_problems(cluster, &[(&place, partition)]).await?;
+    let refusals = full_tenants(cluster, &[(&place, partition)]).await;
     let events = history(cluster, &[(&place, partition)]).await;
 
     // The eligible leader replicas (KIP-966) have all committed records, like those in sync.
@@ -302,7 +320,8 @@ pub(in crate::why) async fn leader(
         place,
     });
     // Add the recent events, and the problems that nodes report as further causes.
-    Ok(problems.iter().filter_map(problem::cause).fold(answer.after(&events), Answer::because))
+    let further_causes = problems.iter().filter_map(problem::cause).chain(refusals);
+    Ok(further_causes.fold(answer.after(&events), Answer::because))
 }
 
 /// The reports of these brokers on their replicas of a partition without a leader.

@@ -60,7 +60,16 @@ pub(super) fn rejection(
     replica: Option<&Replica>,
     rejected: Rejected,
 ) -> PartitionProduceResponse {
-    let error_message = rejected.client_message().map(str::to_owned);
+    // Kafka sends a message only with errors of records. But it has no tenants and no mirrors, whose
+    // refusals would be misleading with the usual text of their codes.
+    let is_explained =
+        matches!(rejected.code, ErrorCode::KafkaStorageError | ErrorCode::PolicyViolation)
+            && rejected.message != rejected.code.message();
+    let error_message = if is_explained {
+        Some(rejected.message)
+    } else {
+        rejected.client_message().map(str::to_owned)
+    };
     let record_errors = rejected.record_errors.into_iter().map(|error| BatchIndexAndErrorMessage {
         batch_index: error.batch_index,
         batch_index_error_message: Some(error.message),

@@ -297,6 +297,16 @@ fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: b
     let text = error.to_string();
     let reason = text.strip_prefix(address).unwrap_or(&text).trim_start_matches(": ");
 
+    // The address is right if the broker has come as far as refusing the login or a certificate.
+    if let Some(advice) = advice_for_refusal(error) {
+        if crate::convention::is_kafkas() {
+            return format!(
+                "Connection to node {node} ({address}) failed authentication due to: {reason}"
+            );
+        }
+        return format!("No connection to {address}: {}. {advice}", reason.trim_end_matches('.'));
+    }
+
     // A broker that accepts a connection and then closes it often expects another protocol.
     let was_cut_off = matches!(error, ClientError::Disconnected(_)) && !reason.contains("refused");
     let cause = match node {
@@ -319,6 +329,15 @@ fn unreachable(node: NodeId, address: &str, error: &ClientError, is_protected: b
         );
     }
     format!("No connection to {address}: {reason}. {cause}")
+}
+
+/// What to check if `error` is a refused login or a failed TLS handshake. `None` for other errors.
+pub const fn advice_for_refusal(error: &ClientError) -> Option<&'static str> {
+    match error {
+        ClientError::Login(_) => Some("Check the user's name, its secret and sasl.mechanism."),
+        ClientError::Tls(_) => Some("Check security.protocol and the certificates of both sides."),
+        _ => None,
+    }
 }
 
 /// Whether any kind of client has this setting.
