@@ -17,7 +17,7 @@ use crate::elections::NO_LEADER;
 use crate::lookups::has_uncordoned_dir;
 use crate::machine::Machine;
 use crate::requests::{Decision, code_and_message};
-use crate::tenants::TenantUsage;
+use crate::tenants::{self, TenantUsage};
 use crate::undo::RequestStamp;
 use crate::{names, topic_rules};
 use vltava_config::topic_rules::Topic;
@@ -105,16 +105,19 @@ impl Machine {
                 continue;
             }
 
-            let outcome = self
-                .create_topic(topic, None, permits, stamp, &mut default_configs)
-                .and_then(|(result, new_records)| {
+            let outcome = self.create_topic(topic, None, stamp, &mut default_configs).and_then(
+                |(result, new_records)| {
                     // A tenant's limit must not keep lost records from being restored.
                     if asks_for_restore(topic) {
+                        permits.charge(tenants::count_new_partitions(&new_records))?;
                         return Ok((result, new_records));
                     }
                     // Count the new partitions against the limits of the topic's tenants.
-                    Ok((result, tenant_usage.admit(self.image(), &topic.name, new_records)?))
-                });
+                    let admitted =
+                        tenant_usage.admit(self.image(), &topic.name, new_records, permits)?;
+                    Ok((result, admitted))
+                },
+            );
             match outcome {
                 Ok((result, new_records)) => {
                     topics.push(result);
@@ -152,7 +155,6 @@ impl Machine {
         &mut self,
         topic: &CreatableTopic,
         id: Option<TopicId>,
-        permits: Permits<'_>,
     ) -> Result<(TopicId, Vec<VersionedRecord>), ApiError> {
         if usize::try_from(topic.num_partitions)
             .is_ok_and(|count| count > PARTITIONS_PER_REQUEST_MAX)
@@ -160,7 +162,7 @@ impl Machine {
             return Err(too_many_partitions());
         }
         let (result, records) =
-            self.create_topic(topic, id, permits, None, &mut DefaultConfigsCache::default())?;
+            self.create_topic(topic, id, None, &mut DefaultConfigsCache::default())?;
         Ok((result.topic_id, records))
     }
 
@@ -174,7 +176,6 @@ impl Machine {
         &mut self,
         topic: &CreatableTopic,
         id: Option<TopicId>,
-        permits: Permits<'_>,
         stamp: Option<&RequestStamp>,
         default_configs: &mut DefaultConfigsCache,
     ) -> Result<(CreatableTopicResult, Vec<VersionedRecord>), ApiError> {
@@ -221,8 +222,6 @@ impl Machine {
             }
             None => topic_rules::check_new_topic(&self.config, new_topic)?,
         }
-        // The quota comes last, so that a topic that is refused for another reason costs nothing.
-        permits.charge(partitions.len())?;
 
         let topic_id = id.unwrap_or_else(|| self.new_topic_id());
         let configs =

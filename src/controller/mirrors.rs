@@ -25,7 +25,7 @@ use crate::configs;
 use crate::machine::Machine;
 use crate::mirror_links::{decide_link, store_copy_origins, store_fingerprint};
 use crate::requests::{Decision, code_and_message, take_records};
-use crate::tenants::TenantUsage;
+use crate::tenants::{self, TenantUsage};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
 use vltava_metadata::topics::{PartitionRegistration, TopicImage};
@@ -382,8 +382,9 @@ impl Machine {
                 Err(invalid(SEND_ALONE))
             } else if entry_of(resource, ACTION) == Some("start") {
                 // Starting a mirror may create a topic, which counts towards its tenant's limit.
-                self.decide_mirror(resource, permits)
-                    .and_then(|new| tenant_usage.admit(self.image(), &resource.resource_name, new))
+                self.decide_mirror(resource, permits).and_then(|new| {
+                    tenant_usage.admit(self.image(), &resource.resource_name, new, permits)
+                })
             } else {
                 self.decide_mirror(resource, permits)
             };
@@ -421,7 +422,7 @@ impl Machine {
             SWITCH if action == "coordinators" => self.raise_coordinators(resource),
             SWITCH => self.decide_switch(resource),
             TOPIC if matches!(action, "fence" | "open") => self.decide_writes(resource, action),
-            TOPIC if action == "start" => self.start_mirror(resource, permits),
+            TOPIC if action == "start" => self.start_mirror(resource),
             TOPIC => decide_phase(self.image(), resource, action),
             REPORT => self.decide_report(resource, action, permits),
             _ => Err(invalid("This kind of resource cannot be changed.")),
@@ -440,7 +441,7 @@ impl Machine {
     /// - If it is already mirroring the same source topic over the same link, nothing changes.
     /// - If it has any other mirror that has not stopped, the request is refused.
     /// - Otherwise it keeps existing, and becomes a mirrored topic.
-    fn start_mirror(&mut self, resource: &AlterConfigsResource, permits: Permits<'_>) -> Decided {
+    fn start_mirror(&mut self, resource: &AlterConfigsResource) -> Decided {
         let name = resource.resource_name.as_str();
         let plan = entry_of(resource, "plan")
             .and_then(Mirror::decode)
@@ -474,7 +475,7 @@ impl Machine {
             return if planned_for.is_some_and(|id| !id.is_zero()) {
                 Err(changed_meanwhile(name))
             } else {
-                self.create_mirrored(resource, &mirror, permits)
+                self.create_mirrored(resource, &mirror)
             };
         };
 
@@ -588,12 +589,7 @@ impl Machine {
 
     /// Creates the topic together with its mirror state, so that it never accepts a write of a
     /// client.
-    fn create_mirrored(
-        &mut self,
-        resource: &AlterConfigsResource,
-        mirror: &Mirror,
-        permits: Permits<'_>,
-    ) -> Decided {
+    fn create_mirrored(&mut self, resource: &AlterConfigsResource, mirror: &Mirror) -> Decided {
         let configs = settings_in(resource).map(|AlterableConfig { name, value, .. }| {
             CreatableTopicConfig { name, value, ..Default::default() }
         });
@@ -620,7 +616,7 @@ impl Machine {
                 && support::SWITCH.node_without(image, &self.config).is_none()
         });
 
-        let (id, mut records) = self.create_with_id(&topic, id, permits)?;
+        let (id, mut records) = self.create_with_id(&topic, id)?;
         records.push(mirror_record(id, mirror));
         Ok(records)
     }
@@ -680,7 +676,9 @@ impl Machine {
                 let grown =
                     CreatePartitionsTopic { name, count, assignments: None, ..Default::default() };
                 if count <= 100_000 {
-                    self.grow(&grown, permits)
+                    let records = self.grow(&grown)?;
+                    permits.charge(tenants::count_new_partitions(&records))?;
+                    Ok(records)
                 } else {
                     Err(invalid(format!(
                         "The source has {count} partitions, and a mirrored topic may have 100000."

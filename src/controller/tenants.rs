@@ -7,6 +7,7 @@ use vltava_metadata::{Image, tenants};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::tenants::{PARTITIONS, Tenant};
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_quotas::Permits;
 use vltava_raft::events::VersionedRecord;
 
 /// The partitions of the tenants during one request, whose earlier topics are not in the image yet.
@@ -21,24 +22,28 @@ impl TenantUsage {
         Self { limits: tenants::limits(image), used: BTreeMap::new() }
     }
 
-    /// Counts the partitions that `records` add to `topic`, and returns the records unchanged.
-    /// Fails, and counts nothing, if a tenant whose prefix the topic has would exceed its limit.
+    /// Counts the partitions that `records` add to `topic`, charges them to the client's quota of
+    /// partition changes (`permits`), and returns the records unchanged.
+    ///
+    /// Fails, and neither counts nor charges anything, if a tenant whose prefix the topic has would
+    /// exceed its limit, or if the quota is used up.
     pub(crate) fn admit(
         &mut self,
         image: &Image,
         topic: &str,
         records: Vec<VersionedRecord>,
+        permits: Permits<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let added = records
-            .iter()
-            .filter(|(record, _)| matches!(record, MetadataRecord::Partition(_)))
-            .count() as u64;
+        let added = count_new_partitions(&records) as u64;
+        if added == 0 {
+            return Ok(records);
+        }
 
         // Prefixes can be nested, so a topic may belong to several tenants. All must have room.
         let mut after = Vec::new();
         for Tenant { prefix, partitions_max, .. } in &self.limits {
             let Some(limit) = *partitions_max else { continue };
-            if added == 0 || !topic.starts_with(prefix) {
+            if !topic.starts_with(prefix) {
                 continue;
             }
             let used = *self
@@ -54,7 +59,15 @@ impl TenantUsage {
             }
             after.push((prefix.clone(), used + added));
         }
+
+        // The quota comes last, so that a topic that is refused for another reason costs nothing.
+        permits.charge(added as usize)?;
         self.used.extend(after);
         Ok(records)
     }
+}
+
+/// The number of partitions that `records` create.
+pub(crate) fn count_new_partitions(records: &[VersionedRecord]) -> usize {
+    records.iter().filter(|(record, _)| matches!(record, MetadataRecord::Partition(_))).count()
 }

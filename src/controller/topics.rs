@@ -131,8 +131,8 @@ impl Machine {
             // count them against the limits of the topic's tenants.
             let decided = self
                 .check_growth(topic)
-                .and_then(|()| self.grow(topic, permits))
-                .and_then(|new| tenant_usage.admit(self.image(), &topic.name, new));
+                .and_then(|()| self.grow(topic))
+                .and_then(|new| tenant_usage.admit(self.image(), &topic.name, new, permits));
             let result = take_records(decided, &mut records);
             results.push(growth_result(&topic.name, &result));
         }
@@ -168,7 +168,6 @@ impl Machine {
     pub(super) fn grow(
         &mut self,
         topic: &CreatePartitionsTopic,
-        permits: Permits<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let existing = self.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let topic_id = existing.id;
@@ -193,8 +192,6 @@ impl Machine {
             None => self.grown_partitions(additional, factor)?,
         };
 
-        // The quota comes last, so that a topic that is refused for another reason costs nothing.
-        permits.charge(partitions.len())?;
         Ok((first..)
             .zip(&partitions)
             .map(|(index, partition)| self.partition_record(topic_id, index, partition))
