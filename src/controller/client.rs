@@ -239,19 +239,17 @@ impl ControllerClient {
         }
     }
 
-    /// Whether the active controller is known to run Vltava.
-    pub async fn runs_vltava(&self) -> bool {
-        let address = match self.remote_leader() {
-            Ok(Some((_, address))) => address,
+    /// Whether the active controller runs Vltava. `None` if there is none, or it does not answer.
+    pub async fn runs_vltava(&self) -> Option<bool> {
+        let Some((_, address)) = self.remote_leader().ok()? else {
             // This node leads, and it runs Vltava.
-            Ok(None) => return true,
-            Err(_) => return false,
+            return Some(true);
         };
         let asking = async {
             let connection = self.connections.connection(&address).await?;
             identity::is_vltava(&connection).await
         };
-        matches!(tokio::time::timeout(IDENTITY_TIMEOUT, asking).await, Ok(Ok(true)))
+        tokio::time::timeout(IDENTITY_TIMEOUT, asking).await.ok()?.ok()
     }
 
     /// The leader and its `host:port`; `None` while this node leads. Fails with `NOT_CONTROLLER` if

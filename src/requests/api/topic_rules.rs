@@ -1,7 +1,8 @@
 //! Applies the rules for topics before a request is forwarded to a controller of Kafka, which knows none.
 //!
 //! The checks are the controller's own, on this broker's metadata and file. A Vltava controller is left to make them
-//! itself: it has the latest state.
+//! itself: it has the latest state. While no controller answers, a broker never reports a violation,
+//! because the defaults in its file may differ from those by which the controller will judge.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use vltava_config::topic_rules::{Topic, TopicRules};
 use vltava_controller::topic_rules::{check_new_topic, check_partition_count, check_reassignment};
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::error::ApiError;
+use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::extensions::feature;
 use vltava_protocol::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -28,16 +30,51 @@ use vltava_protocol::wire::messages::create_topics::{
 const PROBE_VERSION: i16 = 7;
 const PROBE_TIMEOUT_MS: i32 = 5_000;
 
-/// Returns the metadata and the configuration by which this broker must apply the rules. Returns
-/// `None` if there are no rules, or if the controller applies them.
-async fn state_for_local_checks(context: &Context) -> Option<(Arc<Image>, Arc<Config>)> {
-    let image = context.image();
-    let config = current_config(context, &image);
-    TopicRules::from_config(&config)?;
-    if context.controller.runs_vltava().await {
-        return None;
+/// The metadata and the configuration by which this broker applies the rules.
+struct LocalRules {
+    image: Arc<Image>,
+    config: Arc<Config>,
+    /// Whether an active controller has just answered.
+    has_controller: bool,
+}
+
+impl LocalRules {
+    /// Returns `None` if there are no rules, or if the controller applies them.
+    async fn find(context: &Context) -> Option<Self> {
+        let image = context.image();
+        let config = current_config(context, &image);
+        TopicRules::from_config(&config)?;
+
+        let runs_vltava = context.controller.runs_vltava().await;
+        // A request waits for the next active controller, which is one of the registered ones.
+        if runs_vltava.unwrap_or_else(|| all_controllers_run_vltava(&image)) {
+            return None;
+        }
+        Some(Self { image, config, has_controller: runs_vltava.is_some() })
     }
-    Some((image, config))
+
+    /// Runs `check`. Without a controller, its refusal becomes an error that clients retry.
+    fn judge(
+        &self,
+        check: impl FnOnce(&Image, &Config) -> Result<(), ApiError>,
+    ) -> Result<(), ApiError> {
+        let verdict = check(&self.image, &self.config);
+        if verdict.is_err() && !self.has_controller {
+            let why =
+                "No controller answers, so the rules for topics cannot be checked. Try again.";
+            return Err(ApiError::new(ErrorCode::RequestTimedOut, why));
+        }
+        verdict
+    }
+}
+
+/// Whether controllers are registered, and each of them as a node of Vltava.
+fn all_controllers_run_vltava(image: &Image) -> bool {
+    let controllers = &image.cluster.controllers;
+    !controllers.is_empty()
+        && controllers.values().all(|controller| {
+            controller.supported_features.iter().any(|(name, _)| name == feature::NODE)
+        })
 }
 
 /// Removes the items that `check` refuses, and returns their results.
@@ -63,10 +100,11 @@ pub(super) async fn take_out_refused_topics(
     context: &Context,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {
-    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
-    let is_new = |topic: &CreatableTopic| image.topics.by_name(&topic.name).is_none();
+    let Some(rules) = LocalRules::find(context).await else { return Vec::new() };
+    let is_new = |topic: &CreatableTopic| rules.image.topics.by_name(&topic.name).is_none();
     let new_topics = request.topics.iter().filter(|topic| is_new(topic));
-    let (default_partitions, default_replicas) = find_defaults(context, &config, new_topics).await;
+    let (default_partitions, default_replicas) =
+        find_defaults(context, &rules.config, new_topics).await;
 
     let check = |topic: &CreatableTopic| {
         // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
@@ -85,10 +123,8 @@ pub(super) async fn take_out_refused_topics(
             .iter()
             .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)))
             .collect_map();
-        check_new_topic(
-            &config,
-            Topic { name: &topic.name, partitions, replicas, settings: &settings },
-        )
+        let new_topic = Topic { name: &topic.name, partitions, replicas, settings: &settings };
+        rules.judge(|_, config| check_new_topic(config, new_topic))
     };
     take_refused(&mut request.topics, check, |topic, error| CreatableTopicResult {
         name: topic.name.clone(),
@@ -146,10 +182,14 @@ pub(super) async fn refuse_partitions(
     context: &Context,
     request: &mut CreatePartitionsRequest,
 ) -> Vec<CreatePartitionsTopicResult> {
-    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
+    let Some(rules) = LocalRules::find(context).await else { return Vec::new() };
     take_refused(
         &mut request.topics,
-        |topic| check_partition_count(&image, &config, &topic.name, topic.count),
+        |topic| {
+            rules.judge(|image, config| {
+                check_partition_count(image, config, &topic.name, topic.count)
+            })
+        },
         |topic, error| CreatePartitionsTopicResult {
             name: topic.name.clone(),
             error_code: error.code.code(),
@@ -164,7 +204,7 @@ pub(super) async fn refuse_reassignments(
     context: &Context,
     request: &mut AlterPartitionReassignmentsRequest,
 ) -> Vec<ReassignableTopicResponse> {
-    let Some((image, config)) = state_for_local_checks(context).await else { return Vec::new() };
+    let Some(rules) = LocalRules::find(context).await else { return Vec::new() };
     let mut refused = Vec::new();
     for topic in &mut request.topics {
         let name = topic.name.clone();
@@ -172,7 +212,9 @@ pub(super) async fn refuse_reassignments(
             &mut topic.partitions,
             |partition| {
                 let target = partition.replicas.as_deref();
-                check_reassignment(&image, &config, (&name, partition.partition_index), target)
+                rules.judge(|image, config| {
+                    check_reassignment(image, config, (&name, partition.partition_index), target)
+                })
             },
             |partition, error| ReassignablePartitionResponse {
                 partition_index: partition.partition_index,
@@ -196,10 +238,10 @@ pub(super) async fn refuse_settings<R>(
     mut results: Vec<Result<(), ApiError>>,
     check: fn(&Image, &Config, &R) -> Result<(), ApiError>,
 ) -> Vec<Result<(), ApiError>> {
-    let Some((image, config)) = state_for_local_checks(context).await else { return results };
+    let Some(rules) = LocalRules::find(context).await else { return results };
     for (resource, result) in resources.iter().zip(&mut results) {
         if result.is_ok() {
-            *result = check(&image, &config, resource);
+            *result = rules.judge(|image, config| check(image, config, resource));
         }
     }
     results
