@@ -24,8 +24,10 @@ use vltava_runtime::together::together;
 
 /// The longest wait for another broker, and for the removal of deleted segments.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The most that is unpacked to find out whether a batch has only tombstones.
+/// The most that is unpacked to find out whether a batch helps to free space.
 const UNPACKED_MAX: usize = 1 << 20;
+/// The longest key that is parsed to find out whether its record is a note of `vltava apply`.
+const NOTE_KEY_BYTES_MAX: usize = 4 << 10;
 
 /// A broker's knowledge of the tenants.
 #[derive(Default)]
@@ -36,7 +38,7 @@ pub struct Tenants {
     others: Mutex<BTreeMap<NodeId, Vec<Tenant>>>,
     /// The replicas that refuse records.
     refusing: Mutex<Vec<Arc<Replica>>>,
-    /// The tenants that are at their limit on some broker, each with the bytes of tombstones that it may still write.
+    /// The tenants that are at their limit on some broker, each with the bytes that it may still write to free space.
     full: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -48,19 +50,19 @@ impl Tenants {
 
     /// Returns the message with which `replica` refuses `batches`, if its tenant is at its limit.
     ///
-    /// A compacted topic still takes a bounded amount of tombstones, so that the tenant can free
-    /// space.
+    /// A compacted topic still takes a bounded amount of the records with which the tenant frees
+    /// space: see [`helps_to_free_space`].
     #[inline]
     pub fn refusal(&self, replica: &Replica, batches: &[u8]) -> Option<String> {
         if !replica.is_over_quota.load(Relaxed) {
             return None;
         }
 
-        let only_deletes = replica.settings().log.compact && has_only_tombstones(batches);
+        let frees_space = replica.settings().log.compact && helps_to_free_space(batches);
         let mut full = self.full.lock();
         let (prefix, allowance) =
             full.iter_mut().find(|(prefix, _)| replica.name.topic.starts_with(*prefix))?;
-        if only_deletes && *allowance > 0 {
+        if frees_space && *allowance > 0 {
             *allowance = allowance.saturating_sub(batches.len() as u64);
             return None;
         }
@@ -70,16 +72,27 @@ impl Tenants {
     }
 }
 
-/// Whether no record in `batches` has a value. Returns `false` if they cannot be read.
-fn has_only_tombstones(batches: &[u8]) -> bool {
+/// Whether each record in `batches` is a tombstone, or a note that `vltava apply` must write
+/// before it can shorten a retention. Returns `false` if they cannot be read.
+fn helps_to_free_space(batches: &[u8]) -> bool {
     // A producer may give its batch any offset.
     let mut from = i64::MIN;
-    let first_value =
-        for_each_record(batches, &mut from, UNPACKED_MAX, |record| match record.value {
-            Some(_) => ControlFlow::Break(()),
-            None => ControlFlow::Continue(()),
-        });
-    matches!(first_value, Ok(None))
+    let first_other = for_each_record(batches, &mut from, UNPACKED_MAX, |record| {
+        let is_tombstone = record.value.is_none();
+        if is_tombstone || record.key.is_some_and(is_key_of_note) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    });
+    matches!(first_other, Ok(None))
+}
+
+/// Whether `key` is that of a note of `vltava apply`, such as `["OWNER",{"topic":"NAME"}]`. The
+/// tenant chooses the name of the topic for these notes, so only their keys identify them.
+fn is_key_of_note(key: &[u8]) -> bool {
+    type OwnerAndItem = (String, BTreeMap<String, serde_json::Value>);
+    key.len() <= NOTE_KEY_BYTES_MAX && serde_json::from_slice::<OwnerAndItem>(key).is_ok()
 }
 
 /// The tenants for whose prefix the caller may describe topics; all for operators and other brokers.
@@ -201,7 +214,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
             continue;
         }
 
-        // A full tenant may still write some tombstones: a tenth of its limit, and at least 1 MiB.
+        // A full tenant may still write to free space: a tenth of its limit, and at least 1 MiB.
         new_allowances.insert(tenant.prefix.clone(), (limit / 10).max(1 << 20));
         for (replica, registration) in replicas {
             if full_brokers.iter().any(|broker| registration.is_replica(*broker)) {
@@ -210,7 +223,7 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
         }
     }
 
-    // A tenant that was full already keeps what is left of its allowance for tombstones.
+    // A tenant that was full already keeps what is left of its allowance.
     let mut allowances = state.full.lock();
     allowances.retain(|prefix, _| new_allowances.remove(prefix).is_some());
     allowances.extend(new_allowances);
