@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use crate::connection::{Connection, Settings};
 use crate::controllers;
 use crate::failure::ClientError;
+use vltava_network::sasl::{Login, Mechanism};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{
@@ -121,6 +122,23 @@ impl Cluster {
             is_for_controllers: false,
             active_controller: None,
         }
+    }
+
+    /// A second client of the same brokers with the same login, for work that runs at the same time.
+    pub fn twin(&self) -> Self {
+        Self::new(&self.bootstrap.join(","), self.settings.clone(), self.deadline)
+    }
+
+    /// The SASL mechanism with which this client logs in, if it does.
+    pub fn login_mechanism(&self) -> Option<Mechanism> {
+        Some(self.settings.route.security.login()?.mechanism())
+    }
+
+    /// Connects to `address` with `login` in the place of this client's own, and disconnects.
+    pub async fn try_login(&self, address: &str, login: Login) -> Result<(), ClientError> {
+        let mut settings = self.settings.clone();
+        settings.route.security = settings.route.security.with_login(login);
+        Connection::open(address, settings).await.map(drop)
     }
 
     /// Sends the requests that any node could answer to the one at `address`; without one, to any node again.

@@ -86,6 +86,16 @@ impl Security {
         Self(Arc::new(ArcSwap::from_pointee(protection)))
     }
 
+    /// The same TLS settings with another login.
+    pub(crate) fn with_login(&self, login: Login) -> Self {
+        Self::new(Protection { tls: self.0.load().tls.clone(), login: Some(Arc::new(login)) })
+    }
+
+    /// The SASL credentials, if connections log in.
+    pub(crate) fn login(&self) -> Option<Arc<Login>> {
+        self.0.load().login.clone()
+    }
+
     /// Makes new connections use the settings of `newer`.
     pub fn renew(&self, newer: &Self) {
         self.0.store(newer.0.load_full());
