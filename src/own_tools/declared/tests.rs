@@ -145,6 +145,19 @@ fn a_file_that_was_applied_needs_no_further_step() {
 }
 
 #[test]
+fn times_and_sizes_take_the_units_of_the_commands() {
+    let file = |time: &str, size: &str| {
+        let topics = orders(&format!("retention.ms: {time}, retention.bytes: {size}"));
+        let links = link(&format!("mirror.topic.config.retention.ms: {time}"));
+        let limits = format!("tenants: {{shop.: {{disk: {size}}}}}");
+        let quotas = format!("quotas: [{{user: ann, producer_byte_rate: {size}}}]");
+        [topics, links, limits, quotas].join("\n").replace("topics: [orders], ", "")
+    };
+    let cluster = Cluster::with(&file("2592000000", "10737418240"));
+    assert_eq!(cluster.plan(&file("30d", "10GiB")), "");
+}
+
+#[test]
 fn a_topic_is_never_removed_and_never_shrinks() {
     let cluster = Cluster::with("topics: {orders: {partitions: 3, replicas: 2}}");
     assert_eq!(cluster.plan(NOTHING), "");

@@ -17,6 +17,7 @@ use vltava_config::{keys, parse_value, topic_rules};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::mirrors::link::{Link, is_secret};
 use vltava_protocol::{encoding, tenants};
+use vltava_tools::amounts::convert_setting;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const FOLDERS_DEEP_MAX: usize = 8;
@@ -145,6 +146,7 @@ impl Wanted {
             let text = setting_text(&value)
                 .and_then(|text| resolve_references(&text))
                 .map_err(|why| (line, why))?;
+            let text = convert_setting(&key, text);
             // An unknown name is left to the cluster, which may be of another release or vendor.
             if let Some(known) = keys::find(keys::TOPIC, &key) {
                 parse_value(&key, known.kind, known.validator, &text).map_err(|why| (line, why))?;
@@ -217,8 +219,11 @@ impl Wanted {
     /// Adds the limits on the disk space and the partitions of the topics whose names begin with `prefix`.
     fn add_tenant(&mut self, prefix: &str, line: u64, tenant: &format::Tenant) -> Checked {
         if let Some(size) = &tenant.disk {
-            let bytes = disks::bytes(size).map_err(|failure| (line, failure.why))?;
-            self.add(Item::Limit(format!("{}{prefix}", tenants::DISK)), line, bytes.to_string())?;
+            let key = format!("{}{prefix}", tenants::DISK);
+            // A size may have a unit of the commands, such as `10GiB`, or of Kubernetes (`10Gi`).
+            let size = convert_setting(&key, size.clone());
+            let bytes = disks::bytes(&size).map_err(|failure| (line, failure.why))?;
+            self.add(Item::Limit(key), line, bytes.to_string())?;
         }
         if let Some(count) = tenant.partitions {
             self.add(
@@ -271,6 +276,7 @@ impl Wanted {
     }
 
     fn add_quota(&mut self, entity: &Settings, key: String, line: u64, text: &str) -> Checked {
+        let text = convert_setting(&key, text.to_owned());
         let value: f64 =
             text.trim().parse().map_err(|_| (line, format!("{key} must be a number")))?;
         self.add(Item::Quota(entity.clone(), key), line, value.to_string())
@@ -322,7 +328,8 @@ impl Wanted {
             if is_secret(&key) {
                 self.add_secret(item, line, text)?
             } else {
-                self.add(item, line, resolve_references(&text).map_err(|why| (line, why))?)?
+                let text = resolve_references(&text).map_err(|why| (line, why))?;
+                self.add(item, line, convert_setting(&key, text))?
             }
         }
 
