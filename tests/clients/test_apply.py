@@ -66,7 +66,7 @@ def test_the_sample_is_applied_exported_and_taken_back(
         site.ends(0, "plan", site.tool("export").encode())
         assert "007 is not in the files" in site.ends(4, "plan", files)
         files["users"]["shop"]["acls"].pop()
-        assert "- User:shop: allow Read on group shop.*" in site.ends(0, "apply", files)
+        assert "- User:shop: allow Read on each group with the prefix shop." in site.ends(0, "apply", files)
         site.ends(0, "apply --prune", {"owner": "other", "principals": files["principals"]})
         assert "need --prune" in site.ends(1, "apply", {"owner": "platform"})
         site.ends(0, "apply --prune", {"owner": "platform"})

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::model::{DEFAULT, Item};
+use super::overrides::LATE;
 use super::steps::{Action, Plan, Step};
 use super::wanted::Wanted;
 use super::{ITERATIONS, PAUSE, SPREAD_MAX};
@@ -160,12 +161,15 @@ impl Sender<'_> {
             let Item::Topic(name) = item else { continue };
             match action {
                 Action::Create(topic) => {
+                    // The settings that only an existing topic can get follow in the next round.
+                    let mut config = topic.config.clone();
+                    config.retain(|key, _| !LATE.contains(&key.as_str()));
                     // -1 asks for the brokers' default.
                     new_topics.push(topics::new(
                         name,
                         topic.partitions.unwrap_or(-1),
                         topic.replicas.unwrap_or(-1),
-                        topic.config.clone(),
+                        config,
                     ));
                 }
                 Action::Alter(changes) => {

@@ -20,6 +20,7 @@ pub(super) struct Named<T>(pub(super) Vec<(String, u64, T)>);
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct File {
+    #[serde(deserialize_with = "empty_if_null")]
     pub(super) owner: Option<String>,
     pub(super) topics: Named<Topic>,
     pub(super) users: Named<User>,
@@ -64,9 +65,12 @@ pub(super) struct Principal {
 pub(super) struct Acl {
     pub(super) resource: String,
     pub(super) name: Option<String>,
+    #[serde(default, deserialize_with = "empty_if_null")]
     pub(super) pattern: Option<String>,
     pub(super) operations: Vec<String>,
+    #[serde(default, deserialize_with = "empty_if_null")]
     pub(super) permission: Option<String>,
+    #[serde(default, deserialize_with = "empty_if_null")]
     pub(super) host: Option<String>,
 }
 
@@ -134,6 +138,12 @@ fn odd_character_hint(text: &str, line: usize) -> String {
 /// Deserializes a list that may be null, as it is in YAML once its last entry has been removed.
 fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// Deserializes an optional text, for which null is an empty text instead of a missing one. An unset
+/// variable of a template leaves a null, which must not be taken for the default.
+fn empty_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
 }
 
 impl<T> Default for Named<T> {

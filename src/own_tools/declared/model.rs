@@ -42,6 +42,16 @@ pub(super) struct Topic {
     pub(super) config: Settings,
 }
 
+impl fmt::Display for Topic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let or_default =
+            |count: Option<i32>| count.map_or("(default)".to_owned(), |count| count.to_string());
+        write!(f, "partitions={}", or_default(self.partitions))?;
+        write!(f, "; replicas={}", or_default(self.replicas.map(i32::from)))?;
+        self.config.iter().try_for_each(|(key, value)| write!(f, "; {key}={value}"))
+    }
+}
+
 /// One ACL of a principal, in the words of `kafka-acls`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Rule {
@@ -135,8 +145,14 @@ impl fmt::Display for Item {
             Self::Acl(acl) => {
                 let Rule { resource, name, pattern, operation, permission, host } =
                     Rule::from_acl(acl);
-                let star = if pattern == "prefixed" { "*" } else { "" };
-                write!(f, "{entry}: {permission} {operation} on {resource} {name}{star}")?;
+                write!(f, "{entry}: {permission} {operation} on ")?;
+                if pattern == "prefixed" {
+                    write!(f, "each {resource} with the prefix {name}")?;
+                } else if name != "*" && name.contains('*') {
+                    write!(f, "{resource} {name} (a literal name, in which * is no wildcard)")?;
+                } else {
+                    write!(f, "{resource} {name}")?;
+                }
                 if host == "*" { Ok(()) } else { write!(f, " from {host}") }
             }
         }

@@ -11,7 +11,7 @@ use std::fmt;
 
 use super::Settings;
 use super::model::{Item, Topic};
-use super::overrides::{LATE, Overrides, is_harmless, normalized};
+use super::overrides::{Overrides, is_harmless, normalized};
 use super::present::Present;
 use super::record::{Notes, Record};
 use super::wanted::Wanted;
@@ -261,14 +261,12 @@ impl Plan {
         limits
     }
 
-    /// Adds the step that creates a topic. The settings in [`LATE`] follow in the next round.
+    /// Adds the step that creates a topic.
     fn create_topic(&mut self, item: Item, topic: &Topic) {
         let given = Overrides::default().change(&Settings::new(), Some(&topic.config), None);
-        let mut first = topic.clone();
-        first.config.retain(|key, _| !LATE.contains(&key.as_str()));
         let needs =
             if tables::unmasked_in(&topic.config).next().is_some() { Some(UNMASK) } else { None };
-        self.push(&item, Action::Create(first), needs);
+        self.push(&item, Action::Create(topic.clone()), needs);
         self.during.insert(item, given.during);
     }
 
@@ -574,7 +572,7 @@ impl fmt::Display for Step {
             Action::Set(None, value) => write!(f, "+ {item}={value}"),
             Action::Set(Some(old), new) => write!(f, "~ {item}: {old} -> {new}"),
             Action::Remove => write!(f, "- {item}"),
-            Action::Create(_) => write!(f, "+ {item}"),
+            Action::Create(topic) => write!(f, "+ {item}: {topic}"),
             Action::Grow(count) => write!(f, "~ {item}: {count} partitions"),
             Action::Alter(changes) => {
                 let lines = changes.iter().map(|(key, both)| {

@@ -17,10 +17,14 @@ struct Cluster {
     record: Record,
 }
 
-fn read(yaml: &str) -> Wanted {
+fn try_read(yaml: &str) -> Result<Wanted, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), yaml).unwrap();
-    Wanted::read(&[file.path().display().to_string()], false).unwrap()
+    Wanted::read(&[file.path().display().to_string()], false)
+}
+
+fn read(yaml: &str) -> Wanted {
+    try_read(yaml).unwrap()
 }
 
 impl Cluster {
@@ -138,7 +142,11 @@ fn consent(before: &str, after: &str) -> Vec<&'static str> {
 fn a_file_that_was_applied_needs_no_further_step() {
     let yaml = format!("{}\n{ANN_READS}", orders("retention.ms: 1000"));
     let mut cluster = Cluster::new();
-    assert_eq!(cluster.plan(&yaml), "+ topic orders\n+ User:ann: allow Read on topic orders\n");
+    assert_eq!(
+        cluster.plan(&yaml),
+        "+ topic orders: partitions=(default); replicas=(default); retention.ms=1000\n\
+         + User:ann: allow Read on topic orders\n"
+    );
 
     cluster.apply(&yaml);
     assert_eq!(cluster.plan(&yaml), "");
@@ -155,6 +163,35 @@ fn times_and_sizes_take_the_units_of_the_commands() {
     };
     let cluster = Cluster::with(&file("2592000000", "10737418240"));
     assert_eq!(cluster.plan(&file("30d", "10GiB")), "");
+}
+
+/// A file with an ACL of `ann` for reading topics, which has these further fields.
+fn acl_with(fields: &str) -> String {
+    format!("users: {{ann: {{acls: [{{resource: topic, operations: [Read], {fields}}}]}}}}")
+}
+
+#[test]
+fn a_prefix_looks_different_from_a_name_with_a_star() {
+    for (fields, shown) in [
+        ("name: pay, pattern: prefixed", "each topic with the prefix pay"),
+        ("name: pay*", "topic pay* (a literal name, in which * is no wildcard)"),
+        ("name: '*'", "topic *"),
+    ] {
+        let plan = Cluster::new().plan(&acl_with(fields));
+        assert_eq!(plan, format!("+ User:ann: allow Read on {shown}\n"));
+    }
+}
+
+#[test]
+fn an_empty_value_is_not_taken_for_the_default() {
+    for field in ["pattern", "permission", "host"] {
+        for empty in ["null", "''"] {
+            let refusal =
+                try_read(&acl_with(&format!("name: pay, {field}: {empty}"))).err().unwrap();
+            assert!(refusal.contains(&format!(":1: the {field} of an ACL is empty")), "{refusal}");
+        }
+    }
+    assert!(try_read("owner:\ntopics: {}").err().unwrap().contains("owner is empty"));
 }
 
 #[test]

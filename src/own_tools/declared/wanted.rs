@@ -17,6 +17,7 @@ use vltava_config::{keys, parse_value, topic_rules};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::mirrors::link::{Link, is_secret};
 use vltava_protocol::{encoding, tenants};
+use vltava_security::vocabulary::CLUSTER_NAME;
 use vltava_tools::amounts::convert_setting;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -68,6 +69,9 @@ impl Wanted {
                 return Err(format!("{} is empty: write {{}} to declare nothing", wanted.path));
             }
             for mut file in documents {
+                if file.owner.as_deref() == Some("") {
+                    return Err(format!("{}: owner is empty: give it a name", wanted.path));
+                }
                 owners.extend(file.owner.take());
                 wanted
                     .add_file(file)
@@ -289,30 +293,7 @@ impl Wanted {
         self.entries.insert(principal.to_owned());
         for Spanned { value: acl, referenced, .. } in acls {
             let line = referenced.line();
-            let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
-            // The cluster resource has one fixed name in Kafka, which the files may leave out.
-            let name = or_default(&acl.name, if is_cluster { "kafka-cluster" } else { "" });
-            if name.is_empty() {
-                let why = "an ACL needs a name, unless it is for the cluster";
-                return Err((line, why.to_owned()));
-            }
-            if acl.operations.is_empty() {
-                let why = "an ACL needs operations, such as [Read, Describe]";
-                return Err((line, why.to_owned()));
-            }
-            if is_cluster && name != "kafka-cluster" {
-                let why =
-                    format!("an ACL for the cluster cannot have the name '{name}': leave it out");
-                return Err((line, why));
-            }
-
-            for operation in acl.operations {
-                let pattern = or_default(&acl.pattern, "literal");
-                let permission = or_default(&acl.permission, "allow");
-                let resource = acl.resource.clone();
-                let name = name.clone();
-                let host = or_default(&acl.host, "*");
-                let rule = Rule { resource, name, pattern, operation, permission, host };
+            for rule in rules_of(&acl).map_err(|why| (line, why))? {
                 let binding = rule.acl(principal.to_owned()).map_err(|why| (line, why))?;
                 self.add(Item::Acl(binding), line, String::new())?;
             }
@@ -342,8 +323,54 @@ impl Wanted {
     }
 }
 
-fn or_default(given: &Option<String>, default: &str) -> String {
-    given.as_deref().unwrap_or(default).to_owned()
+/// Expands an ACL of the files into one rule for each of its operations, with the defaults filled in.
+fn rules_of(acl: &format::Acl) -> Result<Vec<Rule>, String> {
+    if acl.operations.is_empty() {
+        return Err("an ACL needs operations, such as [Read, Describe]".to_owned());
+    }
+    let name = resource_name(acl)?;
+    let pattern = or_default("pattern", acl.pattern.as_deref(), "literal")?;
+    let permission = or_default("permission", acl.permission.as_deref(), "allow")?;
+    let host = or_default("host", acl.host.as_deref(), "*")?;
+
+    let rules = acl.operations.iter().map(|operation| Rule {
+        resource: acl.resource.clone(),
+        name: name.to_owned(),
+        pattern: pattern.to_owned(),
+        operation: operation.clone(),
+        permission: permission.to_owned(),
+        host: host.to_owned(),
+    });
+    Ok(rules.collect())
+}
+
+/// The name of an ACL's resource. The cluster has one fixed name, which the files may leave out.
+fn resource_name(acl: &format::Acl) -> Result<&str, String> {
+    let is_cluster = acl.resource.eq_ignore_ascii_case("cluster");
+    match acl.name.as_deref() {
+        None | Some(CLUSTER_NAME) if is_cluster => Ok(CLUSTER_NAME),
+        None | Some("") => Err("an ACL needs a name, unless it is for the cluster".to_owned()),
+        Some(name) if is_cluster => {
+            Err(format!("an ACL for the cluster cannot have the name '{name}': leave it out"))
+        }
+        Some(name) => Ok(name),
+    }
+}
+
+/// The value of an ACL's `field`, or `default` if the field is left out. An empty value is refused,
+/// because the default could grant more than the author has meant.
+fn or_default<'a>(
+    field: &str,
+    given: Option<&'a str>,
+    default: &'a str,
+) -> Result<&'a str, String> {
+    match given {
+        None => Ok(default),
+        Some("") => Err(format!(
+            "the {field} of an ACL is empty: give it a value, or leave it out for '{default}'"
+        )),
+        Some(value) => Ok(value),
+    }
 }
 
 /// Adds to `files` the file at `path`, or all YAML files below it if it is a folder. Names that begin
