@@ -6,10 +6,11 @@
 //! `vltava apply` makes a cluster match YAML files. An [`Item`] is one thing that they can declare,
 //! such as a topic, an ACL, or a *link*, over which topics are mirrored from another cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::model::{DEFAULT, Item};
+use super::limits::Topics;
+use super::model::{DEFAULT, Item, Topic};
 use super::overrides::LATE;
 use super::steps::{Action, Plan, Step};
 use super::wanted::Wanted;
@@ -26,6 +27,7 @@ use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicResult};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// The most topics or ACLs in one request.
@@ -41,69 +43,146 @@ struct Sender<'a> {
     cluster: &'a mut Cluster,
     wanted: &'a Wanted,
     steps: &'a [Step],
-    validate_only: bool,
+    /// The findings so far, if the steps are only rehearsed.
+    rehearsal: Option<Rehearsal>,
     errors: Vec<String>,
 }
 
-/// Has the cluster check the steps that it can check without making them.
-pub(super) async fn rehearse(cluster: &mut Cluster, wanted: &Wanted, plan: &Plan) -> Sent {
-    let mut sender =
-        Sender { cluster, wanted, steps: &plan.steps, validate_only: true, errors: Vec::new() };
-    sender.send_limits().await?;
-    sender.send_topics().await?;
-    sender.send_links(false).await?;
-    sender.check_errors()
+/// What the cluster has told in a rehearsal in which it has found no mistake.
+#[derive(Default)]
+pub(super) struct Rehearsal {
+    /// An error for each change that was not checked, because the user may not make it.
+    pub(super) denials: Vec<String>,
+    /// The new topics as the controller would create them, with its defaults.
+    pub(super) new_topics: Topics,
 }
 
-/// Makes the steps. A cluster does not show secrets, so a plan cannot tell whether they have
-/// changed; `with_secrets` sends all of them again.
-pub(super) async fn carry_out(
+/// Has the cluster check the steps that it can check without making them.
+pub(super) async fn rehearse(
     cluster: &mut Cluster,
     wanted: &Wanted,
     plan: &Plan,
-    with_secrets: bool,
-) -> Sent {
+) -> Result<Rehearsal, Failure> {
+    let rehearsal = Some(Rehearsal::default());
+    let mut sender = Sender { cluster, wanted, steps: &plan.steps, rehearsal, errors: Vec::new() };
+    sender.send_limits().await?;
+    sender.send_topics().await?;
+    sender.send_links().await?;
+    sender.check_errors()?;
+    Ok(sender.rehearsal.unwrap_or_default())
+}
+
+/// Makes the steps.
+pub(super) async fn carry_out(cluster: &mut Cluster, wanted: &Wanted, plan: &Plan) -> Sent {
     let mut sender =
-        Sender { cluster, wanted, steps: &plan.steps, validate_only: false, errors: Vec::new() };
+        Sender { cluster, wanted, steps: &plan.steps, rehearsal: None, errors: Vec::new() };
     sender.send_acls(|step| step.item.is_denial() && step.value().is_some()).await?;
     sender.send_limits().await?;
     sender.send_topics().await?;
     sender.check_errors()?;
 
     sender.send_acls(|step| !step.item.is_denial() && step.value().is_some()).await?;
-    sender.send_passwords(with_secrets).await;
+    sender.send_passwords().await;
     sender.send_acls(|step| !step.item.is_denial() && step.value().is_none()).await?;
     sender.send_acls(|step| step.item.is_denial() && step.value().is_none()).await?;
-    sender.send_links(with_secrets).await?;
+    sender.send_links().await?;
     sender.check_errors()?;
 
     sender.start_mirrors().await;
     sender.check_errors()
 }
 
+/// Fails with the first of `errors`, if there are any.
+pub(super) fn fail_if_any(errors: &[String]) -> Sent {
+    let mut lines = Vec::from_iter(errors.iter().take(ERRORS_SHOWN).cloned());
+    if errors.len() > ERRORS_SHOWN {
+        lines.push(format!("and {} more", errors.len() - ERRORS_SHOWN));
+    }
+    if lines.is_empty() { Ok(()) } else { Err(Failure::new(lines.join("\n"))) }
+}
+
+/// The topic that the controller describes in its response to a rehearsed creation. `None` if it has
+/// refused the topic, or the user may not see the description.
+fn described_topic(result: &CreatableTopicResult) -> Option<Topic> {
+    if result.error_code != 0 || result.num_partitions < 1 {
+        return None;
+    }
+    let settings = result.configs.iter().flatten();
+    Some(Topic {
+        partitions: Some(result.num_partitions),
+        replicas: Some(result.replication_factor),
+        config: settings
+            .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)))
+            .collect(),
+    })
+}
+
+/// Builds the change that carries out `steps`, which are all those for the link `name` and its
+/// settings. A link is changed like the settings of a config resource, together with an action.
+fn link_change(wanted: &Wanted, name: &str, steps: &[&Step]) -> AlterConfigsResource {
+    // Send all declared settings, and no value for those that have left the files.
+    let mut values = BTreeMap::new();
+    for (key, value) in wanted.link(name).settings {
+        values.insert(key, Some(value));
+    }
+
+    let mut action = "alter";
+    for step in steps {
+        match (&step.item, &step.action) {
+            (Item::Link(_), Action::Remove) => action = "delete",
+            (Item::Link(_), _) => action = "create",
+            (Item::LinkSetting(_, key), Action::Remove) => {
+                values.insert(key.clone(), None);
+            }
+            _ => {}
+        }
+    }
+    resource_with((LINK, name), action, values)
+}
+
 impl Sender<'_> {
+    const fn is_rehearsal(&self) -> bool {
+        self.rehearsal.is_some()
+    }
+
     /// Fails if any step so far has failed.
     fn check_errors(&self) -> Sent {
-        let mut lines = Vec::from_iter(self.errors.iter().take(ERRORS_SHOWN).cloned());
-        if self.errors.len() > ERRORS_SHOWN {
-            lines.push(format!("and {} more", self.errors.len() - ERRORS_SHOWN));
-        }
-        if lines.is_empty() { Ok(()) } else { Err(Failure::new(lines.join("\n"))) }
+        fail_if_any(&self.errors)
     }
 
     /// Notes the error of the request for `item`, if it has one that matters.
     fn note_error<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
         let Err(error) = result else { return };
-        // A rehearsal checks topics against the old rules. If the plan changes rules, its verdict is
-        // outdated, and `steps` has checked the topics against the new ones.
-        let has_outdated_rules =
-            self.validate_only && self.steps.iter().any(|step| matches!(step.item, Item::Limit(_)));
-        match (item, error.code()) {
-            (Item::Topic(_), Some(ErrorCode::PolicyViolation)) if has_outdated_rules => {}
-            // A request of a killed run may have arrived meanwhile. The next round compares the topic.
-            (_, Some(ErrorCode::TopicAlreadyExists)) => {}
-            _ => self.errors.push(self.wanted.about(item, error)),
+        // A request of a killed run may have arrived meanwhile. The next round compares the topic.
+        if error.code() == Some(ErrorCode::TopicAlreadyExists) {
+            return;
         }
+        // A rehearsal judges topics by the old limits. `limits` checks them against the new ones.
+        if self.is_rehearsal() && self.is_about_changing_limit(&error) {
+            return;
+        }
+
+        let is_denial = matches!(
+            error.code(),
+            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed)
+        );
+        let message = self.wanted.about(item, error);
+        match &mut self.rehearsal {
+            Some(rehearsal) if is_denial => rehearsal.denials.push(message),
+            _ => self.errors.push(message),
+        }
+    }
+
+    /// Whether `error` refuses a topic for a rule or a tenant's limit that the steps change or remove.
+    fn is_about_changing_limit(&self, error: &ClientError) -> bool {
+        if error.code() != Some(ErrorCode::PolicyViolation) {
+            return false;
+        }
+        // The controller's message names the limit's setting.
+        let message = error.to_string();
+        self.steps
+            .iter()
+            .any(|step| matches!(&step.item, Item::Limit(key) if message.contains(key)))
     }
 
     /// Changes settings. `item` maps the name of a resource to the item to blame for its error.
@@ -113,7 +192,7 @@ impl Sender<'_> {
         item: impl Fn(String) -> Item,
     ) -> Sent {
         let mut request = settings::alter_request(resources);
-        request.validate_only = self.validate_only;
+        request.validate_only = self.is_rehearsal();
         for response in self.cluster.ask(&request).await?.responses {
             self.note_error(
                 &item(response.resource_name),
@@ -142,7 +221,7 @@ impl Sender<'_> {
                     let values = vec![(key.clone(), value)];
                     let mut request =
                         quotas::alter_request([Quota { entity: entity.collect(), values }]);
-                    request.validate_only = self.validate_only;
+                    request.validate_only = self.is_rehearsal();
                     let result = self.cluster.call(&request).await;
                     self.note_error(&step.item, result);
                 }
@@ -154,7 +233,7 @@ impl Sender<'_> {
 
     /// Adds partitions, changes the settings of topics, and creates topics, in this order.
     async fn send_topics(&mut self) -> Sent {
-        let validate_only = self.validate_only;
+        let validate_only = self.is_rehearsal();
         let mut new_topics = Vec::new();
         let mut changed = Vec::new();
         for Step { item, action, .. } in self.steps {
@@ -193,22 +272,37 @@ impl Sender<'_> {
                     self.note_error(item, result);
                 }
                 // These actions are only for other items than topics.
-                Action::Set(..) | Action::Remove => {}
+                Action::Set(..) | Action::Remove | Action::ChangePassword | Action::Resend => {}
             }
         }
 
         for batch in changed.chunks(BATCH) {
             self.alter(batch.to_vec(), Item::Topic).await?;
         }
+        self.create_topics(&new_topics).await
+    }
 
+    /// Creates topics, many in a request.
+    async fn create_topics(&mut self, new_topics: &[CreatableTopic]) -> Sent {
         // A controller takes only so many metadata records at once. So size the batches such that
         // none can have more than `PARTITIONS_MAX` partitions.
         let most_partitions = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
         let batch_size = ((PARTITIONS_MAX / most_partitions) as usize).clamp(1, BATCH);
+        // A topic has dozens of settings, which are needed only to check rules that the steps set.
+        let keeps_settings = self.steps.iter().any(|step| matches!(step.item, Item::Limit(_)));
+
         for batch in new_topics.chunks(batch_size) {
             let mut request = topics::create_request(batch.to_vec(), TIMEOUT_MS);
-            request.validate_only = validate_only;
-            for result in self.cluster.ask(&request).await?.topics {
+            request.validate_only = self.is_rehearsal();
+            for mut result in self.cluster.ask(&request).await?.topics {
+                if !keeps_settings {
+                    result.configs = None;
+                }
+                if let Some(rehearsal) = &mut self.rehearsal
+                    && let Some(topic) = described_topic(&result)
+                {
+                    rehearsal.new_topics.insert(result.name.clone(), topic);
+                }
                 self.note_error(
                     &Item::Topic(result.name),
                     ClientError::check(result.error_code, result.error_message),
@@ -254,13 +348,9 @@ impl Sender<'_> {
         self.check_errors()
     }
 
-    /// Sets and removes SCRAM credentials. `with_secrets` also sets those that already exist.
-    async fn send_passwords(&mut self, with_secrets: bool) {
-        let mut items = BTreeSet::from_iter(self.steps.iter().map(|step| &step.item));
-        if with_secrets {
-            items.extend(self.wanted.secrets.keys());
-        }
-        for item in items {
+    /// Sets and removes SCRAM credentials.
+    async fn send_passwords(&mut self) {
+        for Step { item, .. } in self.steps {
             let Item::Password(user, name) = item else { continue };
             let Some(mechanism) = Mechanism::from_name(name) else { continue };
             let result = match self.wanted.secrets.get(item) {
@@ -275,42 +365,22 @@ impl Sender<'_> {
     }
 
     /// Creates, changes and deletes links, with one request for each. A link has the settings by which
-    /// this cluster mirrors topics from another. `with_secrets` also sends the links that have
-    /// secrets, even if no step changes them.
-    async fn send_links(&mut self, with_secrets: bool) -> Sent {
-        let mut items = Vec::new();
+    /// this cluster mirrors topics from another.
+    async fn send_links(&mut self) -> Sent {
+        let mut steps_by_link = BTreeMap::<&String, Vec<&Step>>::new();
         for step in self.steps {
-            items.push((&step.item, step.value()));
-        }
-        if with_secrets {
-            for (item, secret) in &self.wanted.secrets {
-                items.push((item, Some(secret)));
+            // Sending a secret again is no difference, so it gives no cause for a rehearsal.
+            if self.is_rehearsal() && step.action == Action::Resend {
+                continue;
+            }
+            if let Item::Link(name) | Item::LinkSetting(name, _) = &step.item {
+                steps_by_link.entry(name).or_default().push(step);
             }
         }
 
-        // Collect the action and the changed settings of each link. Each affected setting is first
-        // entered as removed. The next loop gives a value to those that the files declare, so that
-        // only the settings that have left the files remain as removals.
-        let mut links = BTreeMap::<&String, (&str, BTreeMap<String, Option<String>>)>::new();
-        for (item, value) in items {
-            let (Item::Link(name) | Item::LinkSetting(name, _)) = item else { continue };
-            let (action, changes) = links.entry(name).or_insert(("alter", BTreeMap::new()));
-            match (item, value) {
-                (Item::LinkSetting(_, key), _) => {
-                    changes.insert(key.clone(), None);
-                }
-                // The item is the link itself.
-                (_, Some(_)) => *action = "create",
-                (_, None) => *action = "delete",
-            }
-        }
-
-        for (name, (action, mut changes)) in links {
-            for (key, value) in self.wanted.link(name).settings {
-                changes.insert(key, Some(value));
-            }
-            // A link is changed like the settings of a config resource, together with its action.
-            self.alter(vec![resource_with((LINK, name), action, changes)], Item::Link).await?;
+        for (name, steps) in steps_by_link {
+            let request = link_change(self.wanted, name, &steps);
+            self.alter(vec![request], Item::Link).await?;
         }
         Ok(())
     }

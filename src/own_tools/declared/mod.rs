@@ -1,39 +1,49 @@
 //! `vltava export`, `plan` and `apply`: a cluster's topics, users, ACLs, quotas, rules and links as files.
 //!
 //! ```text
-//! files ─► format ─► wanted ─┐
-//! the cluster ─► present ────┼─► steps ─► changing: first as a rehearsal, then for real
-//! its topic ─► record ───────┘
+//! files ─► format ─► wanted ─────────┐
+//! the cluster ─► present, passwords ─┼─► steps ─► changing: first as a rehearsal, then for real
+//! state_topic ─► record ─────────────┘
 //! ```
 //!
-//! `model` has their common types, and `exporting` turns a cluster back into a file. The Helm chart
-//! shares `overrides`, the ACLs of `model`, and the reading of topics. The "record" is a compacted
-//! topic in which `apply` notes what it has created.
+//! `model` has their common types, and `exporting` turns a cluster back into a file. `limits` checks
+//! what the cluster cannot rehearse, and `turns` keeps two runs from working at once. The Helm chart
+//! shares `overrides`, the ACLs of `model`, and the reading of topics. The "record" says what the
+//! files of each *owner*, such as a team, have declared.
 //!
 //! * Nothing changes before all files are read, all secrets are found, and the cluster has accepted the rehearsal.
 //! * A change is recorded before it is made, and only what is recorded is ever removed. A topic is
 //!   never removed.
+//! * Each change is a step of the plan, and the plan names each removal that it leaves out.
+//! * No step changes or removes what another owner declares.
 //! * A mirror starts only into a topic that does not exist. No step stops, resumes or truncates one.
 
 mod changing;
 mod exporting;
 mod format;
+mod limits;
 pub(super) mod model;
 pub(super) mod overrides;
+mod passwords;
 pub(super) mod present;
 mod record;
+mod state_topic;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use self::changing::Rehearsal;
+use self::passwords::Comparison;
 use self::present::Present;
 use self::record::Record;
-use self::steps::{Plan, Step};
-use self::wanted::Wanted;
+use self::state_topic::StateTopic;
+use self::steps::{Action, Plan};
+use self::wanted::{Secrets, Wanted};
 use super::command::{self, Failure};
 use super::mirrors::say;
 use vltava_client::Cluster;
@@ -65,144 +75,248 @@ pub(crate) fn export(args: &[String]) -> i32 {
 /// Runs `vltava plan` and returns the exit code.
 pub(crate) fn plan(args: &[String]) -> i32 {
     command::run(&PLAN, args, async |parsed, cluster| {
-        let (wanted, _, plan) = prepare(parsed, cluster, false).await?;
-        say(&plan.text());
-        changing::rehearse(cluster, &wanted, &plan).await?;
-        let is_equal = plan.steps.is_empty() && plan.unmet.is_empty() && plan.extra.is_empty();
-        say(if is_equal {
-            "The cluster is as the files declare.\n"
+        let wanted =
+            Wanted::read(&parsed.arguments, Secrets::Optional).map_err(Failure::misread)?;
+        let topic = state_topic_name(parsed);
+        let record = if StateTopic::new(topic).exists(cluster).await? {
+            Record::read(cluster, topic, &wanted.owner).await?
         } else {
-            "Nothing has changed.\n"
-        });
-        Ok(if is_equal { 0 } else { DIFFERS })
+            Record::empty(&wanted.owner)
+        };
+
+        let run = Run::begin(parsed, cluster, &wanted, record).await?;
+        let denied_count = run.rehearse(cluster).await?.denials.len();
+        if denied_count > 0 {
+            say(&format!(
+                "Not rehearsed, because this user may not make them: {}. The cluster may still \
+                 refuse them.\n",
+                command::counted(denied_count, "change")
+            ));
+        }
+
+        if run.plan.has_differences() {
+            say("Nothing has changed.\n");
+            return Ok(DIFFERS);
+        }
+        say("The cluster is as the files declare.\n");
+        Ok(0)
     })
 }
 
 /// Runs `vltava apply`, which changes the cluster to match the files, and returns the exit code.
-///
-/// Each round has the cluster validate the plan's steps, carries them out, and plans again, until no
-/// step is left.
 pub(crate) fn apply(args: &[String]) -> i32 {
     command::run(&APPLY, args, async |parsed, cluster| {
-        let needs_secrets = true;
-        let (wanted, mut record, mut plan) = prepare(parsed, cluster, needs_secrets).await?;
+        let wanted =
+            Wanted::read(&parsed.arguments, Secrets::Required).map_err(Failure::misread)?;
+        let exit_code = apply_in_turn(parsed, cluster, &wanted).await?;
+        say("All brokers show the result.\n");
+        Ok(exit_code)
+    })
+}
+
+fn state_topic_name(parsed: &Parsed) -> &str {
+    parsed.value("state-topic").unwrap_or(APPLIED_TOPIC)
+}
+
+/// Waits until no other run of `apply` is at work, changes the cluster, and returns the exit code.
+async fn apply_in_turn(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    wanted: &Wanted,
+) -> Result<i32, Failure> {
+    let topic = StateTopic::new(state_topic_name(parsed));
+
+    // Runs take turns through the state topic. A cluster's first run creates that topic only when its
+    // plan is approved, so that a refused run leaves nothing behind.
+    let mut first_run = None;
+    if !topic.exists(cluster).await? {
+        if wanted.places.is_empty() {
+            return Ok(0);
+        }
+        let record = Record::empty(&wanted.owner);
+        first_run = Some(Run::begin_approved(parsed, cluster, wanted, record).await?);
+        topic.create(cluster).await?;
+    }
+
+    let second_client = cluster.twin();
+    let work = async {
+        let record = Record::read(cluster, topic.name(), &wanted.owner).await?;
+        let run = match first_run {
+            // No other run has come in between, so the approved plan still holds.
+            Some(run) if record.is_empty() => run,
+            _ => Run::begin_approved(parsed, cluster, wanted, record).await?,
+        };
+        run.carry_out(cluster).await
+    };
+    turns::in_turn(second_client, topic.name(), &wanted.owner, Box::pin(work)).await
+}
+
+/// One run of `plan` or `apply`, with its latest plan and what that plan is based on.
+struct Run<'a> {
+    parsed: &'a Parsed,
+    wanted: &'a Wanted,
+    record: Record,
+    present: Present,
+    plan: Plan,
+}
+
+impl<'a> Run<'a> {
+    /// Reads the cluster, and makes and prints the first plan.
+    async fn begin(
+        parsed: &'a Parsed,
+        cluster: &mut Cluster,
+        wanted: &'a Wanted,
+        mut record: Record,
+    ) -> Result<Self, Failure> {
+        record.take_from(parsed.values("take-from"), wanted);
+        let present = read_present(cluster, wanted, &record).await?;
+        let secrets = passwords::compare_all(cluster, wanted, &present).await;
+
+        let plan = Plan::new(wanted, &present, &secrets, &record).map_err(Failure::new)?;
         say(&plan.text());
-        for round in 0..ROUNDS_MAX {
-            let is_first_round = round == 0;
-            // Check that the user has given the options that the steps need, such as `--prune`.
-            // Then have the cluster validate the steps without carrying them out.
-            let checked = match check_consent(parsed, &plan) {
-                Ok(()) => changing::rehearse(cluster, &wanted, &plan).await,
-                refused => refused,
-            };
-            if let Err(mut failure) = checked {
-                if is_first_round {
-                    failure.why.push_str("\nNothing has changed.");
-                }
-                return Err(failure);
-            }
+        Ok(Self { parsed, wanted, record, present, plan })
+    }
 
-            // Record the changes first, so that a later run knows of them even if this one is
-            // killed. `plan.during` is the record for that time, and `plan.after` the final one.
-            record.write(cluster, &plan.during).await?;
-            // A cluster does not show its secrets, so they cannot be compared with the files.
-            // Instead all of them are sent once in each run, in the first round.
-            changing::carry_out(cluster, &wanted, &plan, is_first_round).await?;
+    /// Like [`Self::begin`], but fails unless the plan may be carried out.
+    async fn begin_approved(
+        parsed: &'a Parsed,
+        cluster: &mut Cluster,
+        wanted: &'a Wanted,
+        record: Record,
+    ) -> Result<Self, Failure> {
+        let run = Self::begin(parsed, cluster, wanted, record).await?;
+        if let Err(mut failure) = run.approve(cluster).await {
+            failure.why.push_str("\nNothing has changed.");
+            return Err(failure);
+        }
+        Ok(run)
+    }
 
-            // Wait until all brokers show these steps, and plan what is left.
-            plan = await_brokers(cluster, &wanted, &record, &plan.steps).await?;
-            if plan.steps.is_empty() {
-                record.write(cluster, &plan.after).await?;
-                say("All brokers show the result.\n");
-                // `unmet` lists what the files ask for, but no step can do.
-                return Ok(if plan.unmet.is_empty() { 0 } else { DIFFERS });
+    /// Fails unless the command line has the options that the steps need, such as `--prune`, and the
+    /// cluster accepts a rehearsal of the steps.
+    async fn approve(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let options = self.plan.lacking_options(|flag| self.parsed.has(flag));
+        if !options.is_empty() {
+            return Err(Failure::new(format!("these changes need {}.", command::list(options))));
+        }
+        changing::fail_if_any(&self.rehearse(cluster).await?.denials)
+    }
+
+    /// Checks the steps without carrying them out. Fails if one of them would be refused for another
+    /// reason than the user's permissions.
+    async fn rehearse(&self, cluster: &mut Cluster) -> Result<Rehearsal, Failure> {
+        let rehearsal = changing::rehearse(cluster, self.wanted, &self.plan).await?;
+        limits::check(self.wanted, &self.present, &self.plan, &rehearsal.new_topics)
+            .map_err(Failure::new)?;
+        Ok(rehearsal)
+    }
+
+    /// Carries out the approved plan, and further plans until no step is left. Returns the exit code.
+    async fn carry_out(mut self, cluster: &mut Cluster) -> Result<i32, Failure> {
+        let topic = state_topic_name(self.parsed);
+        for _ in 0..ROUNDS_MAX {
+            // Record the changes first, so that a later run knows of them even if this one is killed.
+            self.record.write(cluster, topic, &self.plan.during).await?;
+            changing::carry_out(cluster, self.wanted, &self.plan).await?;
+            self.await_brokers(cluster).await?;
+
+            (self.present, self.plan) = self.plan_again(cluster).await?;
+            if self.plan.steps.is_empty() {
+                self.record.write(cluster, topic, &self.plan.after).await?;
+                return Ok(self.exit_code());
             }
-            say(&plan.text());
+            say(&self.plan.text());
+            self.approve(cluster).await?;
         }
         Err(Failure::new(
             "the cluster still differs from the files after several rounds: somebody else may \
              be changing the same things. Run the command again",
         ))
-    })
-}
-
-/// Reads the files and the record of earlier runs, and makes the first plan.
-async fn prepare(
-    parsed: &Parsed,
-    cluster: &mut Cluster,
-    needs_secrets: bool,
-) -> Result<(Wanted, Record, Plan), Failure> {
-    let wanted = Wanted::read(&parsed.arguments, needs_secrets).map_err(Failure::misread)?;
-    let record =
-        Record::read(cluster, parsed.value("state-topic").unwrap_or(APPLIED_TOPIC), &wanted.owner)
-            .await?;
-    let plan = make_plan(cluster, &wanted, &record).await?;
-    Ok((wanted, record, plan))
-}
-
-/// Reads from the cluster what the files or the record name, and plans the steps.
-async fn make_plan(
-    cluster: &mut Cluster,
-    wanted: &Wanted,
-    record: &Record,
-) -> Result<Plan, Failure> {
-    let named = wanted.places.keys().chain(record.own.keys()).collect();
-    let present = cluster.retry(async |cluster| Present::read(cluster, Some(&named)).await).await?;
-    Plan::new(wanted, &present, record).map_err(Failure::new)
-}
-
-/// Fails if a step needs an option, such as `--prune`, that the command line lacks.
-fn check_consent(parsed: &Parsed, plan: &Plan) -> Result<(), Failure> {
-    let lacking = plan.steps.iter().flat_map(|step| &step.needs).filter(|flag| !parsed.has(flag));
-    let flags = BTreeSet::from_iter(lacking.map(|flag| format!("--{flag}")));
-    if flags.is_empty() {
-        return Ok(());
     }
-    Err(Failure::new(format!("these changes need {}.", command::list(flags))))
-}
 
-/// Waits until every broker shows the steps that are `done`, by planning against each broker in turn.
-/// Returns the plan for what is left to do.
-async fn await_brokers(
-    cluster: &mut Cluster,
-    wanted: &Wanted,
-    record: &Record,
-    done: &[Step],
-) -> Result<Plan, Failure> {
-    let done = BTreeSet::from_iter(done.iter().map(|step| (&step.item, &step.action)));
-    let began = Instant::now();
-    let mut confirmed = BTreeSet::new();
-    loop {
-        // Find a broker that has not confirmed yet. List them anew, since one may leave meanwhile.
-        let ids = cluster.node_ids().await?;
-        let unconfirmed =
-            cluster.nodes().find(|node| ids.contains(&node.id) && !confirmed.contains(&node.id));
-        let Some((id, address)) = unconfirmed.map(|node| (node.id, node.address())) else {
-            return make_plan(cluster, wanted, record).await;
-        };
+    /// The exit code of `apply` when no step is left: [`DIFFERS`] if the files ask for more.
+    fn exit_code(&self) -> i32 {
+        // A file with nothing but an owner, and without `--prune`, asks for no removal. It only
+        // leaves the owner's items to their other owners.
+        let asks_for_removals = !self.wanted.entries.is_empty() || self.parsed.has("prune");
+        let lacks_removals = asks_for_removals && !self.plan.left_to_others.is_empty();
+        if lacks_removals || !self.plan.unmet.is_empty() { DIFFERS } else { 0 }
+    }
 
-        // Plan again, with the client's requests directed to this broker. If that plan repeats a
-        // step that is done, the broker has not seen the step yet.
-        cluster.ask_only(Some(address));
-        let outcome = make_plan(cluster, wanted, record).await.and_then(|plan| {
-            match plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action))) {
-                Some(lacking) => Err(Failure::new(lacking.to_string())),
-                None => Ok(()),
-            }
-        });
-        cluster.ask_only(None);
+    /// Reads the cluster after the steps, and plans what is left to do.
+    async fn plan_again(&self, cluster: &mut Cluster) -> Result<(Present, Plan), Failure> {
+        let present = read_present(cluster, self.wanted, &self.record).await?;
+        // The steps have sent each secret that was not known to be in the cluster.
+        let secrets =
+            self.wanted.secrets.keys().map(|item| (item.clone(), Comparison::Same)).collect();
+        let plan =
+            Plan::new(self.wanted, &present, &secrets, &self.record).map_err(Failure::new)?;
+        Ok((present, plan))
+    }
 
-        match outcome {
-            Ok(()) => {
-                confirmed.insert(id);
-            }
-            Err(_) if began.elapsed() < SPREAD_MAX => tokio::time::sleep(PAUSE).await,
-            Err(failure) => {
-                return Err(Failure::new(format!(
-                    "broker {id} does not show the result: {}",
-                    failure.why
-                )));
+    /// Waits until every broker shows the plan's steps, which have been carried out.
+    async fn await_brokers(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let began = Instant::now();
+        let mut confirmed = BTreeSet::new();
+        loop {
+            // Find a broker that has not confirmed yet. List them anew, since one may leave meanwhile.
+            let ids = cluster.node_ids().await?;
+            let unconfirmed = cluster
+                .nodes()
+                .find(|node| ids.contains(&node.id) && !confirmed.contains(&node.id));
+            let Some((id, address)) = unconfirmed.map(|node| (node.id, node.address())) else {
+                return Ok(());
+            };
+
+            match self.check_broker(cluster, &address).await {
+                Ok(()) => {
+                    confirmed.insert(id);
+                }
+                Err(_) if began.elapsed() < SPREAD_MAX => tokio::time::sleep(PAUSE).await,
+                Err(Failure { why, .. }) => {
+                    return Err(Failure::new(format!(
+                        "broker {id} does not show the result: {why}"
+                    )));
+                }
             }
         }
     }
+
+    /// Fails, and names a step, if the broker at `address` does not show all of the plan's steps yet.
+    async fn check_broker(&self, cluster: &mut Cluster, address: &str) -> Result<(), Failure> {
+        // Plan again by what this broker says. If a step comes up again, the broker has not seen it.
+        cluster.ask_only(Some(address.to_owned()));
+        let planned = self.plan_again(cluster).await;
+        cluster.ask_only(None);
+        let (_, next_plan) = planned?;
+        let done =
+            BTreeSet::from_iter(self.plan.steps.iter().map(|step| (&step.item, &step.action)));
+        let repeated =
+            next_plan.steps.iter().find(|step| done.contains(&(&step.item, &step.action)));
+        if let Some(step) = repeated {
+            return Err(Failure::new(step.to_string()));
+        }
+
+        // Only a login shows a changed password. A broker learns the changes in their order, so the
+        // last password stands for all.
+        let last_change =
+            self.plan.steps.iter().rfind(|step| step.action == Action::ChangePassword);
+        if let Some(step) = last_change {
+            let comparison = passwords::compare(cluster, address, self.wanted, &step.item).await;
+            if comparison == Some(Comparison::Different) {
+                return Err(Failure::new(step.to_string()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads from the cluster what the files or the owner's notes name.
+async fn read_present(
+    cluster: &mut Cluster,
+    wanted: &Wanted,
+    record: &Record,
+) -> Result<Present, Failure> {
+    let named = wanted.places.keys().chain(record.own.keys()).collect();
+    Ok(cluster.retry(async |cluster| Present::read(cluster, Some(&named)).await).await?)
 }

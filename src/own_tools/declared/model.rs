@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
+use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl::Acl;
 use vltava_security::vocabulary::{Operation, PatternType, PermissionType, ResourceType, spelled};
 
@@ -127,6 +128,12 @@ impl Item {
                 format!("link {link}")
             }
         }
+    }
+
+    /// The passwords that `user` can have, one for each mechanism.
+    pub(super) fn passwords_of(user: &str) -> [Self; 2] {
+        [Mechanism::Sha256, Mechanism::Sha512]
+            .map(|mechanism| Self::Password(user.to_owned(), mechanism.name().to_owned()))
     }
 
     pub(super) fn is_denial(&self) -> bool {

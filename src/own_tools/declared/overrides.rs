@@ -80,6 +80,11 @@ impl Overrides {
         Self { is_adopted, ..Self::default() }
     }
 
+    /// Whether the setting `key` has been given to the topic.
+    pub(super) fn has_given(&self, key: &str) -> bool {
+        self.given.contains_key(key)
+    }
+
     /// Works out how to get from a topic's own settings, `current`, to the `wanted` ones.
     ///
     /// The result has the settings to set or delete (`values`), those that stay although they have

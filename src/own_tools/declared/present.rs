@@ -157,8 +157,7 @@ impl Present {
             .iter()
             .flat_map(|key| keys::topic_synonyms(key.name))
             .map(|synonym| synonym.name);
-        let names =
-            Vec::from_iter(topic_defaults.chain(["num.partitions", "default.replication.factor"]));
+        let names = Vec::from_iter(topic_defaults);
         let defaults = settings::values(cluster, settings::BROKER, &broker_id, &names).await?;
         self.defaults =
             Some(defaults.into_iter().filter_map(|(key, value)| Some((key, value?))).collect());

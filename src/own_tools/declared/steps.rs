@@ -1,6 +1,7 @@
 //! The steps from what a cluster has to what the files of `vltava apply` declare. Pure.
 //!
-//! An [`Item`] is one declared thing, and the *record* lists the items that earlier runs have created.
+//! An [`Item`] is one declared thing, and the *record* lists the items that earlier runs have
+//! declared, each under the *owner* that their files name.
 //! A step may *need* an option as consent: `--prune` to remove, `--allow-loss` if records may be
 //! deleted, and `--allow-unmask` if fields that are hidden (*masked*) may become visible. A *link*
 //! connects to another cluster, and a *mirror* is a topic that is copied over it. *Limits* are the
@@ -11,11 +12,12 @@ use std::fmt;
 
 use super::Settings;
 use super::model::{Item, Topic};
-use super::overrides::{Overrides, is_harmless, normalized};
+use super::overrides::{Change, Overrides, is_harmless, normalized};
+use super::passwords::{Comparison, Comparisons};
 use super::present::Present;
-use super::record::{Notes, Record};
+use super::record::{Note, Notes, Owners, Record};
 use super::wanted::Wanted;
-use vltava_config::topic_rules::{self, TopicRules};
+use crate::command::list;
 use vltava_config::{Config, Overlay, master_key};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{masks, tables};
@@ -23,7 +25,7 @@ use vltava_protocol::mirrors::link::{
     ACCEPT_MASKED, FOLLOW_LOSSES, Filter, Link, REPLACE_MASKED, TOPIC_CONFIG,
 };
 use vltava_protocol::mirrors::state::Handover;
-use vltava_protocol::tenants;
+use vltava_protocol::text::OnOneLine;
 
 const LOSS: &str = "allow-loss";
 const UNMASK: &str = "allow-unmask";
@@ -47,6 +49,10 @@ pub(super) enum Action {
     Grow(i32),
     /// The old and the new value of settings of a topic.
     Alter(BTreeMap<String, [Option<String>; 2]>),
+    /// Replaces a password that is known to differ from the one in the files.
+    ChangePassword,
+    /// Sends a secret that could not be compared, and so may or may not change it.
+    Resend,
 }
 
 pub(super) struct Step {
@@ -54,6 +60,9 @@ pub(super) struct Step {
     pub(super) action: Action,
     /// The options of `apply`, without dashes, that must be given to allow the step.
     pub(super) needs: BTreeSet<&'static str>,
+    /// The other owners whose declarations the step would overwrite. It is refused while there are
+    /// any, and `--take-from` removes them.
+    rivals: Owners,
 }
 
 #[derive(Default)]
@@ -61,32 +70,294 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// What the files ask for, and no step can do.
     pub(super) unmet: Vec<String>,
-    /// What a declared topic, user or link has beyond the files. It stays.
-    pub(super) extra: Vec<String>,
+    /// What has left the files, and stays because another owner declares it too.
+    pub(super) left_to_others: Vec<String>,
+    /// What a topic, user or link of the files has beyond the files of all owners. It stays.
+    extra: Vec<String>,
+    /// What this run takes over from other owners.
+    takeovers: Vec<String>,
+    /// What other owners declare about the topics, users and links of the files. It is no difference.
+    overlaps: Vec<String>,
     /// The record to write before the steps, and the one to write after them.
     pub(super) during: Notes,
     pub(super) after: Notes,
 }
 
+/// Makes a plan from what the files declare, what the cluster has, and what earlier runs have noted.
+struct Planner<'a> {
+    wanted: &'a Wanted,
+    present: &'a Present,
+    secrets: &'a Comparisons,
+    record: &'a Record,
+    plan: Plan,
+}
+
 impl Plan {
     /// Plans the steps from what the cluster has (`present`) to what the files declare (`wanted`).
-    /// Only what `record` lists may be removed. The error names a part of the files that the cluster
-    /// cannot have.
-    ///
-    /// Topics are planned last, because they depend on the limits and links that the other steps
-    /// bring about.
-    pub(super) fn new(wanted: &Wanted, present: &Present, record: &Record) -> Result<Self, String> {
+    /// `secrets` says which secrets are known to be the same in both, or to differ. Only what
+    /// `record` lists may be removed. The error names a part of the files that the cluster cannot have.
+    pub(super) fn new(
+        wanted: &Wanted,
+        present: &Present,
+        secrets: &Comparisons,
+        record: &Record,
+    ) -> Result<Self, String> {
         // The record to store before the steps begins as the old one, so that it still lists the
         // items that are about to be removed.
-        let mut plan = Self { during: record.own.clone(), ..Self::default() };
-        plan.add_items(wanted, present)?;
-        plan.remove_items(wanted, present, record)?;
+        let plan = Self { during: record.own.clone(), ..Self::default() };
+        let mut planner = Planner { wanted, present, secrets, record, plan };
+        planner.plan_declared_items()?;
+        planner.plan_undeclared_items()?;
+        planner.keep_running_mirrors();
+        planner.plan_topics();
+        planner.remark_on_owners();
 
-        // The brokers' configuration as it will be after these steps, if the user may see it.
-        let limits = plan.limits(present);
-        let config = present.defaults.as_ref().map(|defaults| {
-            Config::combined([]).with_overlay(Overlay::new(Some(&limits), Some(defaults)))
-        });
+        let mut plan = planner.plan;
+        plan.steps.sort_by(|a, b| a.item.cmp(&b.item));
+        Ok(plan)
+    }
+
+    /// Whether the cluster is known to differ from the files, or `apply` would be refused.
+    pub(super) fn has_differences(&self) -> bool {
+        let is_difference = |step: &Step| step.action != Action::Resend || !step.rivals.is_empty();
+        let remarks = [&self.unmet, &self.left_to_others, &self.extra, &self.takeovers];
+        self.steps.iter().any(is_difference) || remarks.iter().any(|lines| !lines.is_empty())
+    }
+
+    /// The options that the steps need, and that the command line lacks. `is_given` looks up an option
+    /// by its name without dashes.
+    pub(super) fn lacking_options(&self, is_given: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let mut options = BTreeSet::new();
+        for step in &self.steps {
+            let flags = step.needs.iter().filter(|flag| !is_given(flag));
+            options.extend(flags.map(|flag| format!("--{flag}")));
+            options.extend(step.rivals.iter().map(|owner| format!("--take-from {owner}")));
+        }
+        options
+    }
+
+    /// The lines that `plan` and `apply` print. No name in a file can forge a further line.
+    pub(super) fn text(&self) -> String {
+        let mut lines = Vec::from_iter(self.steps.iter().map(Step::to_string));
+        for (mark, remarks) in [
+            ('~', &self.takeovers),
+            ('!', &self.unmet),
+            ('!', &self.left_to_others),
+            ('!', &self.extra),
+            ('=', &self.overlaps),
+        ] {
+            lines.extend(remarks.iter().map(|remark| format!("{mark} {remark}")));
+        }
+        lines.iter().map(|line| format!("{}\n", OnOneLine(line))).collect()
+    }
+}
+
+impl Planner<'_> {
+    fn push(&mut self, item: &Item, action: Action, needs: Vec<&'static str>) {
+        let rivals = self.rivals(item, &action);
+        let needs = needs.into_iter().collect();
+        self.plan.steps.push(Step { item: item.clone(), action, needs, rivals });
+    }
+
+    /// The other owners whose declarations `action` on `item` would overwrite.
+    fn rivals(&self, item: &Item, action: &Action) -> Owners {
+        match (item, action) {
+            // What another owner declares is never removed.
+            (_, Action::Remove) => Owners::new(),
+            (Item::Password(user, _), _) => self.rivals_for_user(user),
+            (_, Action::Set(Some(_), _) | Action::Resend) => self.record.other_owners(item),
+            (_, Action::Alter(changes)) => self.record.other_owners_where(item, |note| {
+                changes.keys().any(|key| note.settings.has_given(key))
+            }),
+            _ => Owners::new(),
+        }
+    }
+
+    /// The other owners that a new password for `user` concerns. Any mechanism counts, since a
+    /// password of each gives all of the user's permissions.
+    ///
+    /// Owners that only name the user's mechanisms leave the password to the owner that sets it. So
+    /// they are rivals only of an owner that has not set it before.
+    fn rivals_for_user(&self, user: &str) -> Owners {
+        let passwords = Item::passwords_of(user);
+        let mut own_notes = passwords.iter().filter_map(|item| self.record.own.get(item));
+        let has_set_before = own_notes.any(|note| !note.is_only_named);
+
+        let is_rival = |note: &Note| !note.is_only_named || !has_set_before;
+        passwords.iter().flat_map(|item| self.record.other_owners_where(item, is_rival)).collect()
+    }
+
+    /// Notes each declared item other than topics, and adds a step for it if the cluster lacks it, or
+    /// may have it with another value.
+    fn plan_declared_items(&mut self) -> Result<(), String> {
+        let Self { wanted, present, .. } = *self;
+        // Each topic that is or was mirrored, as its link and its name at the source.
+        let mut mirrored = BTreeSet::new();
+        for (name, mirror) in &present.mirrors {
+            mirrored.insert((&mirror.link, mirror.name_at_source(name)));
+        }
+
+        for (item, value) in &wanted.items {
+            let is_only_named =
+                matches!(item, Item::Password(..)) && !wanted.secrets.contains_key(item);
+            let note = Note { is_only_named, ..Note::default() };
+            self.plan.during.insert(item.clone(), note.clone());
+            self.plan.after.insert(item.clone(), note);
+
+            // A mirror that somebody has stopped stays so.
+            let was_started =
+                matches!(item, Item::Mirror(link, _) if mirrored.contains(&(link, value.as_str())));
+            if present.items.get(item) == Some(value) {
+                self.plan_secret(item);
+            } else if !was_started {
+                self.set_item(item, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a step if `item`, which the cluster has, is a secret whose value there may be another.
+    fn plan_secret(&mut self, item: &Item) {
+        if !self.wanted.secrets.contains_key(item) {
+            return;
+        }
+        match self.secrets.get(item) {
+            Some(Comparison::Same) => {}
+            Some(Comparison::Different) => self.push(item, Action::ChangePassword, Vec::new()),
+            None => self.push(item, Action::Resend, Vec::new()),
+        }
+    }
+
+    /// Adds the step that gives `item` the declared `value`. Fails if the cluster cannot have it.
+    fn set_item(&mut self, item: &Item, value: &String) -> Result<(), String> {
+        let Self { wanted, present, .. } = *self;
+        let needs = match item {
+            Item::Limit(_) | Item::Link(_) if !present.is_vltava => {
+                return Err(wanted.about(item, "only Vltava has rules, tenants and links"));
+            }
+            Item::Acl(_) if !present.has_acls => {
+                return Err(wanted.about(item, "the cluster has no ACLs"));
+            }
+            Item::Password(..) if !wanted.secrets.contains_key(item) => {
+                return Err(wanted.about(item, "the user is new, and needs password: ${env:NAME}"));
+            }
+            Item::Mirror(_, topic) if present.topics.contains_key(topic) => {
+                let remark = "the topic exists, so only `cluster-mirrors --start` starts it";
+                self.plan.unmet.push(format!("{item}: {remark}"));
+                return Ok(());
+            }
+            // Allowing access to a tag reveals the fields that are masked by it.
+            Item::Acl(acl) if acl.is_about_masked_fields() && !item.is_denial() => vec![UNMASK],
+            Item::LinkSetting(link, key) => link_needs(present, link, key, Some(value)),
+            _ => Vec::new(),
+        };
+        self.push(item, Action::Set(present.items.get(item).cloned(), value.clone()), needs);
+        Ok(())
+    }
+
+    /// Plans for the items that the cluster has, and the files do not declare. Such an item is removed
+    /// only if this owner has declared it before, and no other owner declares it.
+    fn plan_undeclared_items(&mut self) -> Result<(), String> {
+        let Self { wanted, present, record, .. } = *self;
+        // An item's *entry* is the user, link or other part of a file that it belongs to.
+        let former_entries = BTreeSet::from_iter(record.own.keys().map(Item::entry));
+
+        for item in present.items.keys().filter(|item| !wanted.items.contains_key(item)) {
+            let entry = item.entry();
+            let has_entry = wanted.entries.contains(&entry);
+            let concerns_files = has_entry || former_entries.contains(&entry);
+            let goes_with_link = matches!(item, Item::LinkSetting(..)) && !has_entry;
+            if !concerns_files || goes_with_link {
+                continue;
+            }
+
+            let others = record.other_owners(item);
+            let was_declared = record.own.contains_key(item);
+            if was_declared && others.is_empty() {
+                self.remove_item(item)?;
+            } else if was_declared {
+                self.plan.left_to_others.push(format!(
+                    "{item} has left the files, but stays until it has also left those of {}",
+                    owners_in_words(&others)
+                ));
+            } else if !others.is_empty() {
+                self.plan.overlaps.push(format!("{item} comes from {}", owners_in_words(&others)));
+            } else if !self.leaves_passwords_alone(item) {
+                self.plan.extra.push(format!("{item} is not in the files"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `item` is a password of a user that the files declare without any. The user's passwords
+    /// are then managed in another way, and are no difference.
+    fn leaves_passwords_alone(&self, item: &Item) -> bool {
+        let Item::Password(user, _) = item else { return false };
+        let declares_any = Item::passwords_of(user)
+            .iter()
+            .any(|password| self.wanted.items.contains_key(password));
+        self.wanted.entries.contains(&item.entry()) && !declares_any
+    }
+
+    /// Adds the step that removes `item`, which has left the files. Fails for a link that is in use.
+    fn remove_item(&mut self, item: &Item) -> Result<(), String> {
+        if let Item::Link(link) = item
+            && let Some(topic) = topic_using_link(self.present, link)
+        {
+            return Err(format!(
+                "{item} has left the files, but still mirrors {topic}, or has to fence it"
+            ));
+        }
+
+        let mut needs = match item {
+            Item::LinkSetting(link, key) => link_needs(self.present, link, key, None),
+            // Removing a denial of a tag may reveal the fields that are masked by it.
+            Item::Acl(acl) if acl.is_about_masked_fields() && item.is_denial() => vec![UNMASK],
+            _ => Vec::new(),
+        };
+        // A whole user or link may be missing because the command was given the wrong files.
+        let has_entry = self.wanted.entries.contains(&item.entry());
+        if !has_entry || matches!(item, Item::Password(..)) {
+            needs.push(PRUNE);
+        }
+        self.push(item, Action::Remove, needs);
+        Ok(())
+    }
+
+    /// Keeps the notes on the running mirrors that have left the files, since no step stops a mirror.
+    fn keep_running_mirrors(&mut self) {
+        for item in self.record.own.keys().filter(|item| !self.wanted.items.contains_key(item)) {
+            if matches!(item, Item::Mirror(_, topic) if self.present.running(topic).is_some()) {
+                self.plan.extra.push(format!(
+                    "{item} has left the files, and goes on until `cluster-mirrors --stop`"
+                ));
+                self.plan.after.entry(item.clone()).or_default();
+            }
+        }
+    }
+
+    /// Names the declared items that have other owners too, or had them until this run.
+    fn remark_on_owners(&mut self) {
+        for (item, owners) in &self.record.taken {
+            self.plan.takeovers.push(format!("{item} is taken from {}", owners_in_words(owners)));
+        }
+        for item in self.wanted.places.keys() {
+            let others = self.record.other_owners(item);
+            if !others.is_empty() {
+                let owners = owners_in_words(&others);
+                self.plan.overlaps.push(format!("{item} is also declared by {owners}"));
+            }
+        }
+    }
+
+    /// Adds the steps that create or change the declared topics.
+    fn plan_topics(&mut self) {
+        let Self { wanted, present, .. } = *self;
+        // The brokers' configuration, if the user may see it.
+        let defaults = present
+            .defaults
+            .as_ref()
+            .map(|defaults| Config::combined([]).with_overlay(Overlay::new(None, Some(defaults))));
 
         // The declared links, each with its filter of topics to mirror.
         let mut links = Vec::new();
@@ -98,334 +369,160 @@ impl Plan {
         }
 
         for (name, topic) in &wanted.topics {
-            let item = Item::Topic(name.clone());
-            match present.topics.get(name) {
-                Some(current) => plan.change_topic(
-                    name,
-                    topic,
-                    current,
-                    present,
-                    record.own.get(&item),
-                    config.as_ref(),
-                ),
-                // A link will create this topic, as a mirror. `unmet` tells the user what the
-                // files ask for, but no step can do.
-                None if will_be_mirrored(name, &links, wanted) => {
-                    plan.unmet.push(format!("{item} gets its settings when its mirror has begun"))
-                }
-                None => plan.create_topic(item, topic),
+            if let Some(current) = present.topics.get(name) {
+                self.change_settings(name, &topic.config, &current.config, defaults.as_ref());
+                self.resize_topic(name, topic, current);
+            } else if will_be_mirrored(name, &links, wanted) {
+                self.plan
+                    .unmet
+                    .push(format!("topic {name} gets its settings when its mirror has begun"));
+            } else {
+                self.create_topic(name, topic);
             }
         }
-
-        if let Some(config) = &config {
-            plan.check_limits(wanted, present, config, &limits)?;
-        }
-        plan.steps.sort_by(|a, b| a.item.cmp(&b.item));
-        Ok(plan)
-    }
-
-    fn push(&mut self, item: &Item, action: Action, needs: impl IntoIterator<Item = &'static str>) {
-        self.steps.push(Step { item: item.clone(), action, needs: needs.into_iter().collect() });
-    }
-
-    /// Adds a step for each declared item, other than topics, that the cluster lacks or has with
-    /// another value.
-    fn add_items(&mut self, wanted: &Wanted, present: &Present) -> Result<(), String> {
-        // Each topic that is or was mirrored, as its link and its name at the source.
-        let mut mirrored = BTreeSet::new();
-        for (name, mirror) in &present.mirrors {
-            mirrored.insert((&mirror.link, mirror.name_at_source(name)));
-        }
-
-        for (item, value) in &wanted.items {
-            let current = present.items.get(item);
-            let mut needs = Vec::new();
-            // Record every declared item, even one that needs no step. `during` is the record that
-            // is stored before the steps, and `after` the one that is stored after them.
-            self.during.entry(item.clone()).or_default();
-            self.after.entry(item.clone()).or_default();
-
-            // Skip an item that needs no step, refuse one that the cluster cannot have, and find
-            // out which options must consent to the step for any other.
-            match item {
-                _ if current == Some(value) => continue,
-                Item::Limit(_) | Item::Link(_) if !present.is_vltava => {
-                    return Err(wanted.about(item, "only Vltava has rules, tenants and links"));
-                }
-                Item::Acl(_) if !present.has_acls => {
-                    return Err(wanted.about(item, "the cluster has no ACLs"));
-                }
-                Item::Password(..) if !wanted.secrets.contains_key(item) => {
-                    return Err(
-                        wanted.about(item, "the user is new, and needs password: ${env:NAME}")
-                    );
-                }
-                // This topic is or was mirrored already. A mirror that somebody has stopped stays so.
-                Item::Mirror(link, _) if mirrored.contains(&(link, value.as_str())) => continue,
-                Item::Mirror(_, topic) if present.topics.contains_key(topic) => {
-                    self.unmet.push(format!(
-                        "{item}: the topic exists, so only `cluster-mirrors --start` starts it"
-                    ));
-                    continue;
-                }
-                // Allowing access to a tag reveals the fields that are masked by it.
-                Item::Acl(acl) if acl.is_about_masked_fields() && !item.is_denial() => {
-                    needs.push(UNMASK)
-                }
-                Item::LinkSetting(link, key) => needs = link_needs(present, link, key, Some(value)),
-                _ => {}
-            }
-            self.push(item, Action::Set(current.cloned(), value.clone()), needs);
-        }
-        Ok(())
-    }
-
-    /// Adds a step for each item that an earlier run has created, and that no file of any owner
-    /// declares any more. Items that somebody else has created stay, and are at most remarked on.
-    fn remove_items(
-        &mut self,
-        wanted: &Wanted,
-        present: &Present,
-        record: &Record,
-    ) -> Result<(), String> {
-        for item in present.items.keys() {
-            if wanted.items.contains_key(item) || record.others.contains(item) {
-                continue;
-            }
-
-            // Whether the files still have the user, link or other entry that the item belongs to.
-            let has_entry = wanted.entries.contains(&item.entry());
-            let is_password = matches!(item, Item::Password(..));
-            // Removing a password, or a part of an entry that has left the files, needs `--prune`.
-            let mut needs = if !has_entry || is_password { vec![PRUNE] } else { Vec::new() };
-            match item {
-                // No run of `apply` has created the item, so it stays. If it belongs to a declared
-                // entry, it gets a remark in `extra`.
-                _ if !record.own.contains_key(item) => {
-                    if has_entry && !is_password {
-                        self.extra.push(format!("{item} is not in the files"));
-                    }
-                    continue;
-                }
-                Item::Link(link) => {
-                    // The link is in use while it copies a topic, or has yet to stop the writes to that
-                    // topic at the source after a failover.
-                    let busy = present.mirrors.iter().find(|(name, mirror)| {
-                        mirror.link == *link
-                            && (present.running(name).is_some()
-                                || mirror.handover == Some(Handover::FenceDue))
-                    });
-                    if let Some((name, _)) = busy {
-                        return Err(format!(
-                            "{item} has left the files, but still mirrors {name}, or has to fence it"
-                        ));
-                    }
-                }
-                // The setting goes with its link.
-                Item::LinkSetting(..) if !has_entry => continue,
-                Item::LinkSetting(link, key) => needs = link_needs(present, link, key, None),
-                // Removing a denial of a tag may reveal the fields that are masked by it.
-                Item::Acl(acl) if acl.is_about_masked_fields() && item.is_denial() => {
-                    needs.push(UNMASK)
-                }
-                _ => {}
-            }
-            self.push(item, Action::Remove, needs);
-        }
-
-        // No step stops a mirror, so one that has left the files stays in the record.
-        for item in record.own.keys().filter(|item| !wanted.items.contains_key(item)) {
-            if matches!(item, Item::Mirror(_, topic) if present.running(topic).is_some()) {
-                self.extra.push(format!(
-                    "{item} has left the files, and goes on until `cluster-mirrors --stop`"
-                ));
-                self.after.entry(item.clone()).or_default();
-            }
-        }
-        Ok(())
-    }
-
-    /// The rules and the tenants' limits after the steps.
-    fn limits(&self, present: &Present) -> Settings {
-        let mut limits = Settings::new();
-        let changes = self.steps.iter().map(|step| (&step.item, step.value()));
-        for (item, value) in
-            present.items.iter().map(|(item, value)| (item, Some(value))).chain(changes)
-        {
-            match (item, value) {
-                (Item::Limit(key), Some(value)) => limits.insert(key.clone(), value.clone()),
-                (Item::Limit(key), None) => limits.remove(key),
-                _ => None,
-            };
-        }
-        limits
     }
 
     /// Adds the step that creates a topic.
-    fn create_topic(&mut self, item: Item, topic: &Topic) {
-        let given = Overrides::default().change(&Settings::new(), Some(&topic.config), None);
-        let needs =
-            if tables::unmasked_in(&topic.config).next().is_some() { Some(UNMASK) } else { None };
+    fn create_topic(&mut self, name: &str, topic: &Topic) {
+        let item = Item::Topic(name.to_owned());
+        let unmasks_table = tables::unmasked_in(&topic.config).next().is_some();
+        let needs = if unmasks_table { vec![UNMASK] } else { Vec::new() };
         self.push(&item, Action::Create(topic.clone()), needs);
-        self.during.insert(item, given.during);
+
+        let change = Overrides::default().change(&Settings::new(), Some(&topic.config), None);
+        self.plan.during.insert(item, change.during.into());
     }
 
-    /// Adds the steps that turn the existing topic `current` into the declared `topic`, and remarks on
-    /// the differences that no step can remove. `recorded` is what earlier runs have set.
-    fn change_topic(
+    /// Adds the step that turns the `current` settings of the topic `name` into the `declared` ones.
+    /// `defaults` is the brokers' configuration, if it is known.
+    fn change_settings(
         &mut self,
         name: &str,
-        topic: &Topic,
-        current: &Topic,
-        present: &Present,
-        recorded: Option<&Overrides>,
+        declared: &Settings,
+        current: &Settings,
         defaults: Option<&Config>,
     ) {
         let item = Item::Topic(name.to_owned());
         // Work out which settings to set, and which to take back because an earlier run has set
-        // them and they have left the files. A topic that is new in the files has no record yet.
-        let overrides = recorded
-            .cloned()
-            .unwrap_or_else(|| Overrides::for_existing(&current.config, &topic.config));
-        let mut change = overrides.change(&current.config, Some(&topic.config), defaults);
-
-        // Keep only real changes, and none of a setting that the cluster manages by itself.
-        change.values.retain(|key, value| {
-            let differs = value.as_ref().map(|text| normalized(key, text))
-                != current.config.get(key).map(|text| normalized(key, text));
-            let is_automatic = present.is_automatic(name, key);
-            if differs && is_automatic && topic.config.contains_key(key) {
-                self.unmet
-                    .push(format!("{item}: {key} is set by its mirror, or by moves of replicas"));
+        // them and they have left the files.
+        let mut change = match self.record.own.get(&item) {
+            Some(note) => note.settings.change(current, Some(declared), defaults),
+            None => {
+                Overrides::for_existing(current, declared).change(current, Some(declared), defaults)
             }
-            differs && !is_automatic
-        });
-
-        // Remark on the topic's settings that stay although the files do not declare them.
-        let is_mirror = present.mirrors.contains_key(name);
-        for (key, value) in &current.config {
-            let is_accounted_for = topic.config.contains_key(key)
-                || change.values.contains_key(key)
-                || is_mirror
-                || present.is_automatic(name, key);
-            if change.kept.contains(key) {
-                self.extra.push(format!("{item} keeps {key}, which protects its records: give another value to change it"));
-            } else if !is_accounted_for {
-                self.extra.push(format!("{item}: {key}={value} is not in the files"));
-            }
-        }
+        };
+        change.values.retain(|key, value| self.should_change(name, key, value.as_deref(), current));
+        self.remark_on_settings(name, declared, current, &change);
 
         if !change.values.is_empty() {
             // The change needs consent if it may delete records or reveal masked fields.
-            let needs = topic_needs(&current.config, &change.applied_to(&current.config), defaults);
-            let old_and_new = change
-                .values
-                .into_iter()
-                .map(|(key, new)| (key.clone(), [current.config.get(&key).cloned(), new]));
-            self.push(&item, Action::Alter(old_and_new.collect()), needs);
+            let needs = topic_needs(current, &change.applied_to(current), defaults);
+            let mut old_and_new = BTreeMap::new();
+            for (key, new) in change.values {
+                let old = current.get(&key).cloned();
+                old_and_new.insert(key, [old, new]);
+            }
+            self.push(&item, Action::Alter(old_and_new), needs);
         }
 
-        self.resize_topic(name, topic, current, present);
+        self.plan.during.insert(item.clone(), change.during.into());
+        self.plan.after.insert(item, change.after.into());
+    }
 
-        // The topic's entries in the records that are stored before and after the steps.
-        self.during.insert(item.clone(), change.during);
-        self.after.insert(item, change.after);
+    /// Whether a step should give the setting `key` of the topic `name` the value `new`, or delete it
+    /// if that is `None`. `current` has the topic's settings.
+    fn should_change(&self, name: &str, key: &str, new: Option<&str>, current: &Settings) -> bool {
+        let is_declared =
+            self.wanted.topics.get(name).is_some_and(|topic| topic.config.contains_key(key));
+        let is_left_to_others = !is_declared && !self.other_owners_of_setting(name, key).is_empty();
+        differs(key, new, current) && !self.present.is_automatic(name, key) && !is_left_to_others
+    }
+
+    fn other_owners_of_setting(&self, topic: &str, key: &str) -> Owners {
+        let item = Item::Topic(topic.to_owned());
+        self.record.other_owners_where(&item, |note| note.settings.has_given(key))
+    }
+
+    /// Remarks on the settings of the topic `name` that differ from the `declared` ones even after
+    /// `change`.
+    fn remark_on_settings(
+        &mut self,
+        name: &str,
+        declared: &Settings,
+        current: &Settings,
+        change: &Change,
+    ) {
+        for (key, value) in declared {
+            if self.present.is_automatic(name, key) && differs(key, Some(value), current) {
+                let remark = "is set by its mirror, or by moves of replicas";
+                self.plan.unmet.push(format!("topic {name}: {key} {remark}"));
+            }
+        }
+
+        let is_mirror = self.present.mirrors.contains_key(name);
+        for (key, value) in current {
+            if declared.contains_key(key) || change.values.contains_key(key) {
+                continue;
+            }
+            let others = self.other_owners_of_setting(name, key);
+            if !others.is_empty() {
+                let owners = owners_in_words(&others);
+                self.plan.overlaps.push(format!("topic {name}: {key}={value} comes from {owners}"));
+            } else if change.kept.contains(key) {
+                let remark = "which protects its records: give another value to change it";
+                self.plan.extra.push(format!("topic {name} keeps {key}, {remark}"));
+            } else if !is_mirror && !self.present.is_automatic(name, key) {
+                self.plan.extra.push(format!("topic {name}: {key}={value} is not in the files"));
+            }
+        }
     }
 
     /// Adds the step that gives the topic `current` the partitions of the declared `topic`. Remarks on
     /// any other difference in size: no step removes partitions, grows a mirror, or changes replicas.
-    fn resize_topic(&mut self, name: &str, topic: &Topic, current: &Topic, present: &Present) {
+    fn resize_topic(&mut self, name: &str, topic: &Topic, current: &Topic) {
         let item = Item::Topic(name.to_owned());
         if let (Some(wanted), Some(count)) = (topic.partitions, current.partitions)
             && wanted != count
         {
-            if wanted > count && present.running(name).is_none() {
-                self.push(&item, Action::Grow(wanted), []);
+            if wanted > count && self.present.running(name).is_none() {
+                self.push(&item, Action::Grow(wanted), Vec::new());
             } else {
-                self.unmet.push(format!("{item} has {count} partitions, and cannot get {wanted}"));
+                self.plan
+                    .unmet
+                    .push(format!("{item} has {count} partitions, and cannot get {wanted}"));
             }
         }
 
         if let (Some(wanted), Some(count)) = (topic.replicas, current.replicas)
             && wanted != count
         {
-            self.unmet.push(format!(
+            self.plan.unmet.push(format!(
                 "{item} has {count} replicas, not {wanted}: `reassign-partitions` changes that"
             ));
         }
     }
+}
 
-    /// Checks the topics against the rules and the tenants' limits that will be in force after the
-    /// steps. The cluster cannot validate that in advance, since it knows only the present ones.
-    fn check_limits(
-        &self,
-        wanted: &Wanted,
-        present: &Present,
-        config: &Config,
-        limits: &Settings,
-    ) -> Result<(), String> {
-        let rules = TopicRules::from_config(config);
+/// `the owner pay`, or `the owners pay, shop`.
+fn owners_in_words(owners: &Owners) -> String {
+    let noun = if owners.len() == 1 { "owner" } else { "owners" };
+    format!("the {noun} {}", list(owners))
+}
 
-        // Apply each step to a copy of the topics, and check the result.
-        let mut after = present.topics.clone();
-        for Step { item, action, .. } in &self.steps {
-            let Item::Topic(name) = item else { continue };
-            let topic = after.entry(name.clone()).or_default();
-            match action {
-                Action::Create(new) => topic.clone_from(new),
-                Action::Grow(count) => topic.partitions = Some(*count),
-                Action::Alter(changes) => {
-                    for (key, [_, new]) in changes {
-                        match new {
-                            Some(value) => topic.config.insert(key.clone(), value.clone()),
-                            None => topic.config.remove(key),
-                        };
-                    }
-                }
-                Action::Set(..) | Action::Remove => {}
-            }
+/// Whether `value` is another value of the topic setting `key` than the one in `current`.
+fn differs(key: &str, value: Option<&str>, current: &Settings) -> bool {
+    value.map(|text| normalized(key, text)) != current.get(key).map(|text| normalized(key, text))
+}
 
-            // An existing topic may go on breaking a rule that it breaks already. So judge it by
-            // the same rules before and after the step, and object only to a newly broken one.
-            let broken = rules.as_ref().and_then(|rules| {
-                let new = for_rules(name, topic, present);
-                match present.topics.get(name) {
-                    Some(old) => rules.newly_broken(rules, for_rules(name, old, present), new),
-                    None => rules.broken_by(new),
-                }
-            });
-            if let Some(rule) = broken {
-                return Err(wanted.about(item, format!("it would break the rule {rule}")));
-            }
+/// A topic for which `link` is in use: the link copies it, or has yet to stop the writes to it at the
+/// source after a failover.
+fn topic_using_link<'a>(present: &'a Present, link: &str) -> Option<&'a String> {
+    for (topic, mirror) in present.mirrors.iter().filter(|(_, mirror)| mirror.link == link) {
+        if present.running(topic).is_some() || mirror.handover == Some(Handover::FenceDue) {
+            return Some(topic);
         }
-
-        // Check each tenant's limit on partitions. The error points at the last step that adds
-        // partitions to the tenant. If no step does, an exceeded limit is no error.
-        for (key, limit) in limits {
-            let Some(prefix) = key.strip_prefix(tenants::PARTITIONS) else { continue };
-            let sum: usize = after
-                .iter()
-                .filter(|(name, _)| name.starts_with(prefix))
-                .map(|(name, topic)| for_rules(name, topic, present).partitions)
-                .sum();
-            let last_growing = self.steps.iter().rfind(|step| {
-                matches!(&step.item, Item::Topic(name) if name.starts_with(prefix))
-                    && matches!(step.action, Action::Create(_) | Action::Grow(_))
-            });
-            if let Some(step) = last_growing
-                && limit.parse().is_ok_and(|limit: usize| sum > limit)
-            {
-                return Err(wanted
-                    .about(&step.item, format!("{sum} partitions would exceed {key}={limit}")));
-            }
-        }
-        Ok(())
     }
-
-    pub(super) fn text(&self) -> String {
-        let remarks = self.unmet.iter().chain(&self.extra).map(|line| format!("! {line}\n"));
-        self.steps.iter().map(|step| format!("{step}\n")).chain(remarks).collect()
-    }
+    None
 }
 
 /// Whether one of `links` will create the topic `name` as a mirror, so that `apply` must not.
@@ -438,19 +535,6 @@ fn will_be_mirrored(name: &str, links: &[(Filter, Link)], wanted: &Wanted) -> bo
         matches_filter
             || wanted.items.contains_key(&Item::Mirror(link.name.clone(), name.to_owned()))
     })
-}
-
-/// Describes a topic as the rules see it. A size that the files leave out is the brokers' default.
-fn for_rules<'a>(name: &'a str, topic: &'a Topic, present: &Present) -> topic_rules::Topic<'a> {
-    let size = |given: Option<i32>, key: &str| -> Option<usize> {
-        given.or(present.defaults.as_ref()?.get(key)?.parse().ok())?.try_into().ok()
-    };
-    topic_rules::Topic {
-        name,
-        partitions: size(topic.partitions, "num.partitions").unwrap_or(1),
-        replicas: size(topic.replicas.map(i32::from), "default.replication.factor").unwrap_or(1),
-        settings: &topic.config,
-    }
 }
 
 /// Returns the options that must allow a change of a topic's settings from `before` to `after`:
@@ -571,6 +655,8 @@ impl fmt::Display for Step {
             }
             Action::Set(None, value) => write!(f, "+ {item}={value}"),
             Action::Set(Some(old), new) => write!(f, "~ {item}: {old} -> {new}"),
+            Action::ChangePassword => write!(f, "~ {item} changes"),
+            Action::Resend => write!(f, "? {item} is set again, since it cannot be compared"),
             Action::Remove => write!(f, "- {item}"),
             Action::Create(topic) => write!(f, "+ {item}: {topic}"),
             Action::Grow(count) => write!(f, "~ {item}: {count} partitions"),
@@ -583,6 +669,7 @@ impl fmt::Display for Step {
                 write!(f, "~ {item}: {}", Vec::from_iter(lines).join("; "))
             }
         }?;
-        self.needs.iter().try_for_each(|flag| write!(f, " (needs --{flag})"))
+        self.needs.iter().try_for_each(|flag| write!(f, " (needs --{flag})"))?;
+        self.rivals.iter().try_for_each(|owner| write!(f, " (needs --take-from {owner})"))
     }
 }

@@ -1,10 +1,14 @@
 //! The planner of `apply`: its steps, and the consent that each needs. The cluster is a model in memory.
 
+use std::collections::BTreeMap;
+
+use super::limits::{self, Topics};
 use super::model::{Item, Topic};
+use super::passwords::{Comparison, Comparisons};
 use super::present::Present;
-use super::record::Record;
+use super::record::{Notes, Record};
 use super::steps::{Action, Plan, Step};
-use super::wanted::Wanted;
+use super::wanted::{Secrets, Wanted};
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase};
 
 const NOTHING: &str = "{}";
@@ -14,13 +18,18 @@ const ANN_READS: &str =
 /// What a cluster has, and what `apply` has recorded in it.
 struct Cluster {
     present: Present,
-    record: Record,
+    /// The keys and values of the state topic.
+    notes: BTreeMap<String, String>,
+    /// The text that the files had for each secret when it was set.
+    secrets: BTreeMap<Item, String>,
+    /// The values of `--take-from`.
+    take_from: Vec<String>,
 }
 
 fn try_read(yaml: &str) -> Result<Wanted, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), yaml).unwrap();
-    Wanted::read(&[file.path().display().to_string()], false)
+    Wanted::read(&[file.path().display().to_string()], Secrets::Optional)
 }
 
 fn read(yaml: &str) -> Wanted {
@@ -30,14 +39,13 @@ fn read(yaml: &str) -> Wanted {
 impl Cluster {
     /// An empty cluster of Vltava with ACLs, whose brokers have Kafka's defaults.
     fn new() -> Self {
-        let defaults = [("num.partitions", "1"), ("default.replication.factor", "1")];
         let present = Present {
-            defaults: Some(defaults.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+            defaults: Some(BTreeMap::new()),
             is_vltava: true,
             has_acls: true,
             ..Present::default()
         };
-        Self { present, record: Record::empty() }
+        Self { present, notes: BTreeMap::new(), secrets: BTreeMap::new(), take_from: Vec::new() }
     }
 
     /// A cluster to which `yaml` has been applied.
@@ -47,26 +55,59 @@ impl Cluster {
         cluster
     }
 
+    fn record(&self, wanted: &Wanted) -> Record {
+        let mut record = Record::empty(&wanted.owner);
+        for (key, value) in &self.notes {
+            let (owner, item) = serde_json::from_str(key).unwrap();
+            record.add(owner, item, serde_json::from_str(value).unwrap());
+        }
+        record.take_from(&self.take_from, wanted);
+        record
+    }
+
+    fn write(&mut self, wanted: &Wanted, notes: &Notes) {
+        for (key, value) in self.record(wanted).differences(notes) {
+            match value {
+                Some(value) => self.notes.insert(key, value),
+                None => self.notes.remove(&key),
+            };
+        }
+    }
+
+    /// Plans as a command does whose user logs in with SCRAM, and may not rehearse.
+    fn try_plan(&self, wanted: &Wanted) -> Result<Plan, String> {
+        let mut secrets = Comparisons::new();
+        for (item, secret) in &wanted.secrets {
+            let is_same = self.secrets.get(item) == Some(secret);
+            let comparison = if is_same { Comparison::Same } else { Comparison::Different };
+            secrets.insert(item.clone(), comparison);
+        }
+        let plan = Plan::new(wanted, &self.present, &secrets, &self.record(wanted))?;
+        limits::check(wanted, &self.present, &plan, &Topics::new())?;
+        Ok(plan)
+    }
+
     /// The text that `vltava plan` prints.
     fn plan(&self, yaml: &str) -> String {
-        Plan::new(&read(yaml), &self.present, &self.record).unwrap().text()
+        self.try_plan(&read(yaml)).unwrap().text()
     }
 
     /// The reason why the cluster cannot have `yaml`.
     fn refusal(&self, yaml: &str) -> String {
-        Plan::new(&read(yaml), &self.present, &self.record).err().expect("it is refused")
+        self.try_plan(&read(yaml)).err().expect("it is refused")
     }
 
     /// Does what `vltava apply` does with every consent: it carries out steps until none is left.
     fn apply(&mut self, yaml: &str) {
         let wanted = read(yaml);
         for _ in 0..=super::ROUNDS_MAX {
-            let plan = Plan::new(&wanted, &self.present, &self.record).unwrap();
+            let plan = self.try_plan(&wanted).unwrap();
+            assert!(plan.lacking_options(|_| true).is_empty(), "{}", plan.text());
+            self.write(&wanted, &plan.during);
             if plan.steps.is_empty() {
-                self.record.own = plan.after;
+                self.write(&wanted, &plan.after);
                 return;
             }
-            self.record.own = plan.during;
             for step in plan.steps {
                 self.carry_out(&wanted, step);
             }
@@ -75,6 +116,9 @@ impl Cluster {
     }
 
     fn carry_out(&mut self, wanted: &Wanted, step: Step) {
+        if let Some(secret) = wanted.secrets.get(&step.item) {
+            self.secrets.insert(step.item.clone(), secret.clone());
+        }
         let present = &mut self.present;
         match (step.item, step.action) {
             (Item::Topic(name), Action::Create(topic)) => {
@@ -107,6 +151,7 @@ impl Cluster {
             (item, Action::Remove) => {
                 present.items.remove(&item);
             }
+            (_, Action::ChangePassword) => {}
             (item, action) => panic!("{item} cannot have {action:?}"),
         }
     }
@@ -133,7 +178,7 @@ fn link(settings: &str) -> String {
 /// The options that the way from the file `before` to the file `after` needs. There must be a step.
 fn consent(before: &str, after: &str) -> Vec<&'static str> {
     let cluster = Cluster::with(before);
-    let plan = Plan::new(&read(after), &cluster.present, &cluster.record).unwrap();
+    let plan = cluster.try_plan(&read(after)).unwrap();
     assert!(!plan.steps.is_empty(), "no step leads from {before} to {after}");
     plan.steps.into_iter().flat_map(|step| step.needs).collect()
 }
@@ -295,13 +340,159 @@ fn a_user_that_has_left_the_files_needs_prune() {
 #[test]
 fn only_what_this_owner_has_recorded_is_removed() {
     let mut cluster = Cluster::with(ANN_READS);
-    let recorded = std::mem::take(&mut cluster.record.own);
+    let recorded = std::mem::take(&mut cluster.notes);
     assert_eq!(cluster.plan(NOTHING), "");
 
     // Another owner wants the same ACL.
-    cluster.record.others.extend(recorded.keys().cloned());
-    cluster.record.own = recorded;
+    cluster.notes = recorded;
+    cluster.apply(&owned_by("shop", ANN_READS));
+    assert_eq!(
+        cluster.plan(NOTHING),
+        "! User:ann: allow Read on topic orders has left the files, but stays until it has also \
+         left those of the owner shop\n"
+    );
+    cluster.apply(NOTHING);
     assert_eq!(cluster.plan(NOTHING), "");
+}
+
+fn owned_by(owner: &str, yaml: &str) -> String {
+    format!("owner: {owner}\n{yaml}")
+}
+
+/// A file of `owner` with the user `ann`, whose password is in the variable `variable`.
+fn ann_with_password(owner: &str, variable: &str, mechanism: &str) -> String {
+    let user = format!("password: '${{env:{variable}}}', mechanisms: [SCRAM-SHA-{mechanism}]");
+    owned_by(owner, &format!("users: {{ann: {{{user}}}}}"))
+}
+
+#[test]
+fn what_another_owner_declares_is_shown_and_is_no_difference() {
+    let cluster = Cluster::with(ANN_READS);
+    for (yaml, end) in [
+        (ANN_READS, "is also declared by the owner default"),
+        ("users: {ann: {}}", "comes from the owner default"),
+    ] {
+        let plan = cluster.try_plan(&read(&owned_by("shop", yaml))).unwrap();
+        assert_eq!(plan.text(), format!("= User:ann: allow Read on topic orders {end}\n"));
+        assert!(!plan.has_differences());
+    }
+}
+
+#[test]
+fn an_owner_is_renamed_by_taking_its_items() {
+    let mut cluster = Cluster::with(ANN_READS);
+    let renamed = owned_by("shop", ANN_READS);
+    cluster.take_from = vec!["default".to_owned()];
+    let acl = "User:ann: allow Read on topic orders";
+    assert_eq!(cluster.plan(&renamed), format!("~ {acl} is taken from the owner default\n"));
+
+    cluster.apply(&renamed);
+    cluster.take_from.clear();
+    assert_eq!(cluster.plan(NOTHING), "");
+    assert_eq!(cluster.plan("owner: shop"), format!("- {acl} (needs --prune)\n"));
+}
+
+#[test]
+fn a_value_of_another_owner_is_not_overwritten_unasked() {
+    let quota = |rate: u32| format!("quotas: [{{user: ann, producer_byte_rate: {rate}}}]");
+    let tenant = |count: u32| format!("tenants: {{shop.: {{partitions: {count}}}}}");
+    for (first, second) in [
+        (quota(1), quota(2)),
+        (tenant(1), tenant(2)),
+        (orders("segment.ms: 1000"), orders("segment.ms: 2000")),
+        (link("mirror.sync.interval.ms: 1000"), link("mirror.sync.interval.ms: 2000")),
+    ] {
+        let plan = Cluster::with(&first).try_plan(&read(&owned_by("shop", &second))).unwrap();
+        assert_eq!(Vec::from_iter(plan.lacking_options(|_| true)), ["--take-from default"]);
+    }
+}
+
+#[test]
+fn a_setting_that_another_owner_gives_too_is_not_taken_back() {
+    let mut cluster = Cluster::with(&orders("segment.ms: 1000"));
+    cluster.apply(&owned_by("shop", &orders("segment.ms: 1000")));
+    let plan = cluster.try_plan(&read(&orders(""))).unwrap();
+    assert!(plan.text().contains("= topic orders: segment.ms=1000 comes from the owner shop"));
+    assert!(!plan.has_differences());
+}
+
+#[test]
+fn a_password_is_a_step_unless_it_is_known_to_be_the_same() {
+    let first = ann_with_password("pay", "FIRST", "512");
+    let cluster = Cluster::with(&first);
+    let password = "User:ann: password for SCRAM-SHA-512";
+    assert_eq!(cluster.plan(&first), "");
+    assert_eq!(
+        cluster.plan(&ann_with_password("pay", "SECOND", "512")),
+        format!("~ {password} changes\n")
+    );
+
+    let wanted = read(&first);
+    let uncompared =
+        Plan::new(&wanted, &cluster.present, &Comparisons::new(), &cluster.record(&wanted))
+            .unwrap();
+    assert_eq!(
+        uncompared.text(),
+        format!("? {password} is set again, since it cannot be compared\n")
+    );
+    assert!(!uncompared.has_differences());
+}
+
+#[test]
+fn the_user_of_another_owner_gets_no_password_of_any_mechanism() {
+    let mut cluster = Cluster::with(&ann_with_password("pay", "FIRST", "512"));
+    for mechanism in ["512", "256"] {
+        let plan = cluster.plan(&ann_with_password("shop", "SECOND", mechanism));
+        assert!(plan.contains("(needs --take-from pay)"), "{plan}");
+    }
+
+    // The former owner's password goes too.
+    cluster.take_from = vec!["pay".to_owned()];
+    let plan = cluster.plan(&ann_with_password("shop", "SECOND", "256"));
+    assert!(plan.contains("- User:ann: password for SCRAM-SHA-512 (needs --prune)"), "{plan}");
+}
+
+#[test]
+fn an_owner_that_only_names_a_mechanism_leaves_the_password_to_the_first() {
+    let mut cluster = Cluster::with(&ann_with_password("pay", "FIRST", "512"));
+    cluster.apply("owner: shop\nusers: {ann: {mechanisms: [SCRAM-SHA-512]}}");
+    cluster.apply(&ann_with_password("pay", "SECOND", "512"));
+
+    cluster.apply("owner: pay");
+    let plan = cluster.plan(&ann_with_password("lab", "THIRD", "512"));
+    assert!(plan.contains("(needs --take-from shop)"), "{plan}");
+}
+
+#[test]
+fn access_that_was_given_by_hand_is_named_when_its_user_leaves() {
+    let mut cluster = Cluster::with(&ann_with_password("pay", "FIRST", "512"));
+    let [by_hand, _] = Item::passwords_of("ann");
+    cluster.present.items.insert(by_hand, String::new());
+    for yaml in [ann_with_password("pay", "FIRST", "512"), "owner: pay".to_owned()] {
+        let plan = cluster.plan(&yaml);
+        assert!(
+            plan.ends_with("! User:ann: password for SCRAM-SHA-256 is not in the files\n"),
+            "{plan}"
+        );
+    }
+}
+
+#[test]
+fn a_new_rule_judges_only_values_that_the_files_or_the_controller_give() {
+    let file = |topic: &str| format!("rules: {{safe: replicas >= 3}}\ntopics: {{orders: {topic}}}");
+    let cluster = Cluster::new();
+    assert!(cluster.refusal(&file("{replicas: 2}")).contains("it would break the rule"));
+
+    let wanted = read(&file("{}"));
+    let plan = cluster.try_plan(&wanted).unwrap();
+    for (default, is_accepted) in [(3, true), (1, false)] {
+        let topic = Topic { replicas: Some(default), ..Topic::default() };
+        let rehearsed = Topics::from([("orders".to_owned(), topic)]);
+        assert_eq!(
+            limits::check(&wanted, &cluster.present, &plan, &rehearsed).is_ok(),
+            is_accepted
+        );
+    }
 }
 
 #[test]

@@ -28,6 +28,15 @@ const ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
 /// The error has the line number of a mistake, and its description.
 type Checked = Result<(), (u64, String)>;
 
+/// Whether a command needs the value of each secret.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Secrets {
+    #[default]
+    Required,
+    /// A plan can be made without secrets, so a reference without a value is no mistake.
+    Optional,
+}
+
 /// All that the files declare.
 #[derive(Default)]
 pub(super) struct Wanted {
@@ -35,21 +44,22 @@ pub(super) struct Wanted {
     pub(super) topics: BTreeMap<String, Topic>,
     /// The items other than topics.
     pub(super) items: Items,
-    /// The values that a cluster never shows. A plan has only their references.
+    /// The values that a cluster never shows.
     pub(super) secrets: Items,
+    /// The `secrets` whose references have no value, and so stand in the value's place.
+    pub(super) unresolved: BTreeSet<Item>,
     /// The file and the line of each item and topic.
     pub(super) places: BTreeMap<Item, String>,
     /// The users and other entries that the files name: see [`Item::entry`].
     pub(super) entries: BTreeSet<String>,
     /// The file that is being read.
     path: String,
-    needs_secrets: bool,
+    need_of_secrets: Secrets,
 }
 
 impl Wanted {
-    /// Reads the files and folders at `paths`. References to secrets are resolved only if
-    /// `needs_secrets` is set, so that a plan can be made without them.
-    pub(super) fn read(paths: &[String], needs_secrets: bool) -> Result<Self, String> {
+    /// Reads the files and folders at `paths`.
+    pub(super) fn read(paths: &[String], need_of_secrets: Secrets) -> Result<Self, String> {
         let mut files = Vec::new();
         for path in paths {
             let depth = 0;
@@ -60,7 +70,7 @@ impl Wanted {
             return Err("name a file, or a folder with files that end in .yaml".to_owned());
         }
 
-        let mut wanted = Self { needs_secrets, ..Self::default() };
+        let mut wanted = Self { need_of_secrets, ..Self::default() };
         let mut owners = BTreeSet::new();
         for path in files {
             wanted.path = path.display().to_string();
@@ -100,6 +110,11 @@ impl Wanted {
         Link { name: name.to_owned(), settings: settings.collect() }
     }
 
+    /// Whether the files give `user` a password, and do not only name its mechanisms.
+    pub(super) fn sets_password_of(&self, user: &str) -> bool {
+        Item::passwords_of(user).iter().any(|item| self.secrets.contains_key(item))
+    }
+
     /// A message about an item, with its place in the files.
     pub(super) fn about(&self, item: &Item, why: impl std::fmt::Display) -> String {
         let place = self.places.get(item).map(|place| format!("{place}: ")).unwrap_or_default();
@@ -130,10 +145,13 @@ impl Wanted {
     }
 
     fn add_secret(&mut self, item: Item, line: u64, text: String) -> Checked {
-        let secret = if self.needs_secrets {
-            resolve_references(&text).map_err(|why| (line, why))?
-        } else {
-            text
+        let secret = match resolve_references(&text) {
+            Ok(secret) => secret,
+            Err(why) if self.need_of_secrets == Secrets::Required => return Err((line, why)),
+            Err(_) => {
+                self.unresolved.insert(item.clone());
+                text
+            }
         };
         self.secrets.insert(item.clone(), secret);
         self.add(item, line, String::new())

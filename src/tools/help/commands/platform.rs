@@ -9,6 +9,10 @@ const STATE: Opt = opt(
     "--state-topic NAME",
     "The topic that notes what the files have made. (default: _vltava_applied)",
 );
+const TAKE_FROM: Opt = opt(
+    "--take-from OWNER",
+    "Take over from this owner all that the files declare too. May be repeated.",
+);
 
 pub const EXPORT: Program = Program::new(
     "vltava export",
@@ -31,7 +35,7 @@ pub const PLAN: Program = Program::new("vltava plan",
         ("Compare with all files of a folder", "vltava plan -b localhost:9092 clusters/eu"),
     ])
     .arguments("PATH...", FILES)
-    .options(&[OWN_CONNECTION, ("Files", &[STATE])])
+    .options(&[OWN_CONNECTION, ("Files", &[STATE, TAKE_FROM])])
     .notes("Exit codes: 0 there is no difference, 1 the cluster would refuse a change, 2 a file or the command line \
             is invalid, 3 the cluster does not answer, 4 there are differences.");
 
@@ -44,7 +48,7 @@ pub const APPLY: Program = Program::new("vltava apply",
     .arguments("PATH...", FILES)
     .options(&[
         OWN_CONNECTION,
-        ("Files", &[STATE]),
+        ("Files", &[STATE, TAKE_FROM]),
         ("Consent", &[
             opt("--allow-loss", "Allow changes that delete records, such as a shorter retention."),
             opt("--allow-unmask", "Allow changes that show masked or encrypted data."),
