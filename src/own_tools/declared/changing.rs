@@ -7,20 +7,22 @@
 //! such as a topic, an ACL, or a *link*, over which topics are mirrored from another cluster.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::limits::Topics;
 use super::model::{DEFAULT, Item, Topic};
 use super::overrides::LATE;
 use super::steps::{Action, Plan, Step};
 use super::wanted::Wanted;
-use super::{ITERATIONS, PAUSE, SPREAD_MAX};
+use super::{ITERATIONS, PAUSE, Settings};
 use crate::command::Failure;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::{TIMEOUT_MS, acls, settings, topics, users};
-use vltava_client::mirrors::{Start, many};
+use vltava_client::mirrors::Start;
+use vltava_client::mirrors::many::start as start_mirrors_of_link;
 use vltava_client::{ClientError, Cluster};
 use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::LINK;
 use vltava_protocol::mirrors::resource_with;
@@ -29,14 +31,17 @@ use vltava_protocol::wire::messages::create_partitions::{
 };
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicResult};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_security::vocabulary::PermissionType;
 
 /// The most topics or ACLs in one request.
 const BATCH: usize = 100;
 /// The most partitions that one request creates. A controller takes 10,000 records at once.
 const PARTITIONS_MAX: i32 = 5_000;
 const ERRORS_SHOWN: usize = 20;
-
-type Sent = Result<(), Failure>;
+/// How long the start of a mirror is retried while its link is not ready.
+const LINK_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The name of the config resource that has the settings of all brokers.
+const ALL_BROKERS: &str = "";
 
 /// Sends the steps of a plan, and collects the errors of single items.
 struct Sender<'a> {
@@ -66,6 +71,7 @@ pub(super) async fn rehearse(
     let rehearsal = Some(Rehearsal::default());
     let mut sender = Sender { cluster, wanted, steps: &plan.steps, rehearsal, errors: Vec::new() };
     sender.send_limits().await?;
+    sender.send_quotas().await;
     sender.send_topics().await?;
     sender.send_links().await?;
     sender.check_errors()?;
@@ -73,18 +79,33 @@ pub(super) async fn rehearse(
 }
 
 /// Makes the steps.
-pub(super) async fn carry_out(cluster: &mut Cluster, wanted: &Wanted, plan: &Plan) -> Sent {
+pub(super) async fn carry_out(
+    cluster: &mut Cluster,
+    wanted: &Wanted,
+    plan: &Plan,
+) -> Result<(), Failure> {
     let mut sender =
         Sender { cluster, wanted, steps: &plan.steps, rehearsal: None, errors: Vec::new() };
-    sender.send_acls(|step| step.item.is_denial() && step.value().is_some()).await?;
+
+    // First what restricts access: denials, and the masks among the settings of topics. If any of
+    // that fails, nothing may be granted.
+    sender.add_acls(PermissionType::Deny).await?;
+    sender.check_errors()?;
     sender.send_limits().await?;
+    sender.send_quotas().await;
     sender.send_topics().await?;
     sender.check_errors()?;
 
-    sender.send_acls(|step| !step.item.is_denial() && step.value().is_some()).await?;
+    sender.add_acls(PermissionType::Allow).await?;
+    sender.check_errors()?;
     sender.send_passwords().await;
-    sender.send_acls(|step| !step.item.is_denial() && step.value().is_none()).await?;
-    sender.send_acls(|step| step.item.is_denial() && step.value().is_none()).await?;
+
+    // A denial may go only when the permissions that it overrides have gone.
+    sender.remove_acls(PermissionType::Allow).await?;
+    sender.check_errors()?;
+    sender.remove_acls(PermissionType::Deny).await?;
+    sender.check_errors()?;
+
     sender.send_links().await?;
     sender.check_errors()?;
 
@@ -93,7 +114,7 @@ pub(super) async fn carry_out(cluster: &mut Cluster, wanted: &Wanted, plan: &Pla
 }
 
 /// Fails with the first of `errors`, if there are any.
-pub(super) fn fail_if_any(errors: &[String]) -> Sent {
+pub(super) fn fail_if_any(errors: &[String]) -> Result<(), Failure> {
     let mut lines = Vec::from_iter(errors.iter().take(ERRORS_SHOWN).cloned());
     if errors.len() > ERRORS_SHOWN {
         lines.push(format!("and {} more", errors.len() - ERRORS_SHOWN));
@@ -115,6 +136,29 @@ fn described_topic(result: &CreatableTopicResult) -> Option<Topic> {
             .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)))
             .collect(),
     })
+}
+
+/// The ACLs among the items of `steps` that have this `permission`.
+fn acls_of<'a>(steps: impl Iterator<Item = &'a Step>, permission: PermissionType) -> Vec<Acl> {
+    let mut acls = Vec::new();
+    for step in steps {
+        if let Item::Acl(acl) = &step.item
+            && acl.permission_type == permission.code()
+        {
+            acls.push(acl.clone());
+        }
+    }
+    acls
+}
+
+/// Builds the change that gives the quota `key` of `entity` a `value`, or removes it if that is `None`.
+fn quota_change(entity: &Settings, key: &str, value: Option<&String>) -> Quota<Option<f64>> {
+    // The protocol has null for the default user, client or address.
+    let entity = entity.iter().map(|(kind, name)| {
+        (kind.clone(), if name == DEFAULT { None } else { Some(name.clone()) })
+    });
+    let number = value.map(|text| text.parse().expect("a declared quota was parsed as a number"));
+    Quota { entity: entity.collect(), values: vec![(key.to_owned(), number)] }
 }
 
 /// Builds the change that carries out `steps`, which are all those for the link `name` and its
@@ -146,12 +190,12 @@ impl Sender<'_> {
     }
 
     /// Fails if any step so far has failed.
-    fn check_errors(&self) -> Sent {
+    fn check_errors(&self) -> Result<(), Failure> {
         fail_if_any(&self.errors)
     }
 
-    /// Notes the error of the request for `item`, if it has one that matters.
-    fn note_error<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
+    /// Keeps the error in the `result` of the request for `item`, if it has one that matters.
+    fn note_result<T>(&mut self, item: &Item, result: Result<T, ClientError>) {
         let Err(error) = result else { return };
         // A request of a killed run may have arrived meanwhile. The next round compares the topic.
         if error.code() == Some(ErrorCode::TopicAlreadyExists) {
@@ -185,54 +229,48 @@ impl Sender<'_> {
             .any(|step| matches!(&step.item, Item::Limit(key) if message.contains(key)))
     }
 
-    /// Changes settings. `item` maps the name of a resource to the item to blame for its error.
-    async fn alter(
+    /// Changes the settings of `resources`. The response names each resource, and `item_named` turns
+    /// that name into the item that an error is reported for.
+    async fn alter_settings(
         &mut self,
         resources: Vec<AlterConfigsResource>,
-        item: impl Fn(String) -> Item,
-    ) -> Sent {
+        item_named: impl Fn(String) -> Item,
+    ) -> Result<(), Failure> {
         let mut request = settings::alter_request(resources);
         request.validate_only = self.is_rehearsal();
         for response in self.cluster.ask(&request).await?.responses {
-            self.note_error(
-                &item(response.resource_name),
+            self.note_result(
+                &item_named(response.resource_name),
                 ClientError::check(response.error_code, response.error_message),
             );
         }
         Ok(())
     }
 
-    /// Sends the steps for cluster-wide limits (rules for topics, and tenants' limits) and for quotas.
-    /// The refusal of a single step is added to `errors`, and does not stop the others.
-    async fn send_limits(&mut self) -> Sent {
+    /// Sets and removes rules for topics and tenants' limits, which are settings of all brokers. Each
+    /// has a request of its own, so that an error can name it.
+    async fn send_limits(&mut self) -> Result<(), Failure> {
         for step in self.steps {
-            match &step.item {
-                Item::Limit(key) => {
-                    let change = settings::change(settings::BROKER, "", [(key, step.value())]);
-                    self.alter(vec![change], |_| step.item.clone()).await?;
-                }
-                Item::Quota(names, key) => {
-                    let entity = names.iter().map(|(kind, name)| {
-                        // The protocol has null for the default user, client or address.
-                        (kind.clone(), if name == DEFAULT { None } else { Some(name.clone()) })
-                    });
-                    // No value removes the quota.
-                    let value = step.value().and_then(|text| text.parse::<f64>().ok());
-                    let values = vec![(key.clone(), value)];
-                    let mut request =
-                        quotas::alter_request([Quota { entity: entity.collect(), values }]);
-                    request.validate_only = self.is_rehearsal();
-                    let result = self.cluster.call(&request).await;
-                    self.note_error(&step.item, result);
-                }
-                _ => {}
-            }
+            let Item::Limit(key) = &step.item else { continue };
+            let change = settings::change(settings::BROKER, ALL_BROKERS, [(key, step.value())]);
+            self.alter_settings(vec![change], |_all_brokers| step.item.clone()).await?;
         }
         Ok(())
     }
 
+    /// Sets and removes quotas.
+    async fn send_quotas(&mut self) {
+        for step in self.steps {
+            let Item::Quota(entity, key) = &step.item else { continue };
+            let mut request = quotas::alter_request([quota_change(entity, key, step.value())]);
+            request.validate_only = self.is_rehearsal();
+            let result = self.cluster.call(&request).await;
+            self.note_result(&step.item, result);
+        }
+    }
+
     /// Adds partitions, changes the settings of topics, and creates topics, in this order.
-    async fn send_topics(&mut self) -> Sent {
+    async fn send_topics(&mut self) -> Result<(), Failure> {
         let validate_only = self.is_rehearsal();
         let mut new_topics = Vec::new();
         let mut changed = Vec::new();
@@ -269,7 +307,7 @@ impl Sender<'_> {
                         ..Default::default()
                     };
                     let result = self.cluster.call(&request).await;
-                    self.note_error(item, result);
+                    self.note_result(item, result);
                 }
                 // These actions are only for other items than topics.
                 Action::Set(..) | Action::Remove | Action::ChangePassword | Action::Resend => {}
@@ -277,13 +315,13 @@ impl Sender<'_> {
         }
 
         for batch in changed.chunks(BATCH) {
-            self.alter(batch.to_vec(), Item::Topic).await?;
+            self.alter_settings(batch.to_vec(), Item::Topic).await?;
         }
         self.create_topics(&new_topics).await
     }
 
     /// Creates topics, many in a request.
-    async fn create_topics(&mut self, new_topics: &[CreatableTopic]) -> Sent {
+    async fn create_topics(&mut self, new_topics: &[CreatableTopic]) -> Result<(), Failure> {
         // A controller takes only so many metadata records at once. So size the batches such that
         // none can have more than `PARTITIONS_MAX` partitions.
         let most_partitions = new_topics.iter().map(|topic| topic.num_partitions).fold(1, i32::max);
@@ -303,7 +341,7 @@ impl Sender<'_> {
                 {
                     rehearsal.new_topics.insert(result.name.clone(), topic);
                 }
-                self.note_error(
+                self.note_result(
                     &Item::Topic(result.name),
                     ClientError::check(result.error_code, result.error_message),
                 );
@@ -312,40 +350,32 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Sends the ACL steps that `is_due` selects, which must all add, or all remove. Fails if any step
-    /// so far has failed, because the steps after it might grant access that it was to restrict.
-    async fn send_acls(&mut self, is_due: fn(&Step) -> bool) -> Sent {
-        let mut due = Vec::new();
-        for step in self.steps {
-            if is_due(step)
-                && let Item::Acl(acl) = &step.item
-            {
-                due.push((step, acl));
-            }
-        }
-
-        for batch in due.chunks(BATCH) {
-            let bindings = batch.iter().map(|(_, acl)| (*acl).clone());
-            let (first_step, _) = batch[0];
-            // A step's value is that of its item afterwards, so a removal has none.
-            let is_removal = first_step.value().is_none();
-            if is_removal {
-                let filters = bindings.map(acls::exactly).collect();
-                for result in acls::delete(self.cluster, filters).await? {
-                    result?;
-                }
-                continue;
-            }
-
-            let results = self.cluster.ask(&acls::create_request(bindings)).await?.results;
-            for ((step, _), result) in batch.iter().zip(results) {
-                self.note_error(
-                    &step.item,
+    /// Creates the new ACLs that have this `permission`.
+    async fn add_acls(&mut self, permission: PermissionType) -> Result<(), Failure> {
+        let additions = self.steps.iter().filter(|step| step.action != Action::Remove);
+        for batch in acls_of(additions, permission).chunks(BATCH) {
+            let response = self.cluster.ask(&acls::create_request(batch.iter().cloned())).await?;
+            for (acl, result) in batch.iter().zip(response.results) {
+                self.note_result(
+                    &Item::Acl(acl.clone()),
                     ClientError::check(result.error_code, result.error_message),
                 );
             }
         }
-        self.check_errors()
+        Ok(())
+    }
+
+    /// Deletes the ACLs that have this `permission`, and that the steps remove. The first error ends
+    /// the run, because the client does not tell which ACL it concerns.
+    async fn remove_acls(&mut self, permission: PermissionType) -> Result<(), Failure> {
+        let removals = self.steps.iter().filter(|step| step.action == Action::Remove);
+        for batch in acls_of(removals, permission).chunks(BATCH) {
+            let filters = batch.iter().cloned().map(acls::exactly).collect();
+            for result in acls::delete(self.cluster, filters).await? {
+                result?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets and removes SCRAM credentials.
@@ -360,13 +390,13 @@ impl Sender<'_> {
                 }
                 None => users::alter(self.cluster, user, &[mechanism], &[]).await,
             };
-            self.note_error(item, result);
+            self.note_result(item, result);
         }
     }
 
     /// Creates, changes and deletes links, with one request for each. A link has the settings by which
     /// this cluster mirrors topics from another.
-    async fn send_links(&mut self) -> Sent {
+    async fn send_links(&mut self) -> Result<(), Failure> {
         let mut steps_by_link = BTreeMap::<&String, Vec<&Step>>::new();
         for step in self.steps {
             // Sending a secret again is no difference, so it gives no cause for a rehearsal.
@@ -380,7 +410,7 @@ impl Sender<'_> {
 
         for (name, steps) in steps_by_link {
             let request = link_change(self.wanted, name, &steps);
-            self.alter(vec![request], Item::Link).await?;
+            self.alter_settings(vec![request], Item::Link).await?;
         }
         Ok(())
     }
@@ -397,23 +427,30 @@ impl Sender<'_> {
         }
 
         for (link, mut pending) in topics_by_link {
-            while !pending.is_empty() {
-                let topics = std::mem::take(&mut pending);
-                let results = many::start(self.cluster, link, &topics, Start::default()).await;
+            loop {
+                let may_retry = began.elapsed() < LINK_WAIT_MAX;
+                let results =
+                    start_mirrors_of_link(self.cluster, link, &pending, Start::default()).await;
+                pending.clear();
                 for (topic, result) in results {
-                    // A broker may not know a new link yet, or the source may not accept the link
-                    // yet. Retry for half of the time that a change is given to reach all brokers.
-                    match result.as_ref().err().and_then(ClientError::code) {
-                        Some(ErrorCode::ResourceNotFound | ErrorCode::InvalidRequest)
-                            if began.elapsed() < SPREAD_MAX / 2 =>
-                        {
-                            pending.push(topic)
-                        }
-                        _ => self.note_error(&Item::Mirror(link.clone(), topic), result),
+                    if may_retry && result.as_ref().is_err_and(is_link_not_ready) {
+                        pending.push(topic);
+                    } else {
+                        self.note_result(&Item::Mirror(link.clone(), topic), result);
                     }
+                }
+
+                if pending.is_empty() {
+                    break;
                 }
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
+}
+
+/// Whether `error` may mean that a broker does not know a new link yet, or that the link's source
+/// does not accept it yet.
+fn is_link_not_ready(error: &ClientError) -> bool {
+    matches!(error.code(), Some(ErrorCode::ResourceNotFound | ErrorCode::InvalidRequest))
 }
