@@ -1,11 +1,11 @@
 //! Decides which settings of a topic the Helm chart and `apply` take back when they are removed from
-//! the declaration, called "the values" as in Helm. Pure.
+//! the *declaration*: the chart's values, or the files of `apply`. Pure.
 //!
-//! Removing a line never deletes or unmasks records: such a setting stays until the values give it
-//! another value.
+//! Removing a line never deletes or unmasks records: such a setting stays until the declaration gives
+//! it another value.
 //!
 //! [`Overrides`] records which settings were *given* to a topic, and what each replaced. A topic is
-//! *adopted* if it existed, with other settings, before the values named it.
+//! *adopted* if it existed, with other settings, before the declaration named it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use vltava_config::{Config, LogConfig, keys, parse_value};
 use vltava_metadata::{masks, tables};
 
 /// The settings that protect records, or say where they are.
-const LASTING: [&str; 4] =
+const PROTECTING: [&str; 4] =
     ["diskless.enable", "encryption.key", "masked.tags", "remote.storage.enable"];
 
 /// The settings that a topic can get only when it exists.
@@ -26,7 +26,7 @@ pub(crate) const LATE: [&str; 2] = [masks::SECRET, tables::UNMASKED_TAGS];
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Overrides {
-    /// Whether the topic was there with other settings before the values named it.
+    /// Whether the topic was there with other settings before the declaration named it.
     is_adopted: bool,
     given: BTreeMap<String, Given>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Overrides {
 struct Given {
     /// The value that the topic itself had before.
     before: Option<String>,
-    /// The values that may be the chart's. There are several after an interrupted Job.
+    /// The given values that the topic may have now. There are several after an interrupted run.
     values: BTreeSet<String>,
 }
 
@@ -44,7 +44,7 @@ struct Given {
 pub(crate) struct Change {
     /// The settings to set, and without a value those to delete.
     pub(crate) values: BTreeMap<String, Option<String>>,
-    /// The settings that stay although they have left the values.
+    /// The settings that stay although they have left the declaration.
     pub(crate) kept: Vec<String>,
     /// The record to write before the change, and the one for after it.
     pub(crate) during: Overrides,
@@ -52,6 +52,51 @@ pub(crate) struct Change {
 }
 
 impl Change {
+    /// Sets `key` to its declared value `text`, and notes that in both records.
+    fn give(&mut self, key: &str, text: &str, current: &Settings) {
+        self.values.insert(key.to_owned(), Some(text.to_owned()));
+
+        // The topic's former value is noted only the first time that the setting is given.
+        let value = normalized(key, text);
+        let given = self.during.given.entry(key.to_owned()).or_insert_with(|| {
+            let before = current.get(key).filter(|present| **present != value).cloned();
+            Given { before, values: BTreeSet::new() }
+        });
+
+        // If the change is interrupted, the topic may have an earlier given value or the new one.
+        given.values.insert(value.clone());
+        let once_made = Given { before: given.before.clone(), values: [value].into() };
+        self.after.given.insert(key.to_owned(), once_made);
+    }
+
+    /// Returns `key`, which has left the declaration, to the value that it had before it was `given`.
+    /// The setting stays if somebody else has changed it since, or if its return would harm records.
+    fn take_back(
+        &mut self,
+        key: &str,
+        given: &Given,
+        current: &Settings,
+        defaults: Option<&Config>,
+    ) {
+        let has_given_value =
+            current.get(key).is_some_and(|present| given.values.contains(present));
+        if has_given_value {
+            let old = self.applied_to(current);
+            let mut new = old.clone();
+            match &given.before {
+                Some(value) => new.insert(key.to_owned(), value.clone()),
+                None => new.remove(key),
+            };
+            if !is_harmless(key, &old, &new, defaults) {
+                // The setting stays in the record too, so that a later run reports it again.
+                self.kept.push(key.to_owned());
+                return;
+            }
+            self.values.insert(key.to_owned(), given.before.clone());
+        }
+        self.after.given.remove(key);
+    }
+
     /// The topic's own settings after the change.
     pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
         let mut settings = current.clone();
@@ -73,7 +118,7 @@ pub(super) fn normalized(name: &str, text: &str) -> String {
 }
 
 impl Overrides {
-    /// Starts the record of a topic that exists with the settings `current`, and is new in the values.
+    /// Starts the record of a topic that exists with the settings `current`, and is newly declared.
     pub(crate) fn for_existing(current: &Settings, wanted: &Settings) -> Self {
         let is_adopted =
             wanted.iter().any(|(key, text)| current.get(key) != Some(&normalized(key, text)));
@@ -85,78 +130,49 @@ impl Overrides {
         self.given.contains_key(key)
     }
 
-    /// Works out how to get from a topic's own settings, `current`, to the `wanted` ones.
+    /// Works out how to get from a topic's own settings, `current`, to the `declared` ones. `defaults`
+    /// is the brokers' configuration, if it is known.
     ///
-    /// The result has the settings to set or delete (`values`), those that stay although they have
-    /// left the values (`kept`), and two new versions of this record: one to store before the
-    /// change is made (`during`), and one to store once it is made (`after`).
-    ///
-    /// If `wanted` is `None`, the topic has left the values, and stays as it is unless it was
-    /// adopted. `defaults` is the brokers' configuration, if it is known.
+    /// If `declared` is `None`, the whole topic has left the declaration. An adopted topic then gets
+    /// its former settings back. Any other topic has no former settings, and stays as it is.
     pub(crate) fn change(
         &self,
         current: &Settings,
-        wanted: Option<&Settings>,
+        declared: Option<&Settings>,
         defaults: Option<&Config>,
     ) -> Change {
         let mut change = Change { during: self.clone(), after: self.clone(), ..Change::default() };
-        if wanted.is_none() && !self.is_adopted {
+        if declared.is_none() && !self.is_adopted {
             return change;
         }
 
-        // Set each wanted value. The record for the time of the change lists the old given values too,
-        // since the topic may have any of them if the change is interrupted.
-        for (key, text) in wanted.into_iter().flatten() {
-            let value = normalized(key, text);
-            // The value to return to if the setting leaves the values. It is recorded only the
-            // first time that the setting is given.
-            let before = current.get(key).filter(|present| **present != value).cloned();
-            let first_given = Given { before, values: BTreeSet::new() };
-            let given = change.during.given.entry(key.clone()).or_insert(first_given);
-            given.values.insert(value.clone());
-
-            let finally_given = Given { values: [value].into(), ..given.clone() };
-            change.after.given.insert(key.clone(), finally_given);
-            change.values.insert(key.clone(), Some(text.clone()));
+        for (key, text) in declared.into_iter().flatten() {
+            change.give(key, text, current);
         }
-
-        // Take back each setting that has left the values, unless somebody else has changed it since,
-        // or taking it back would harm the records.
         for (key, given) in &self.given {
-            if wanted.is_some_and(|wanted| wanted.contains_key(key)) {
-                continue;
+            let is_declared = declared.is_some_and(|declared| declared.contains_key(key));
+            if !is_declared {
+                change.take_back(key, given, current, defaults);
             }
-            if current.get(key).is_some_and(|present| given.values.contains(present)) {
-                // Try taking it back, and compare the settings with and without it.
-                let with = change.applied_to(current);
-                change.values.insert(key.clone(), given.before.clone());
-                if !is_harmless(key, &with, &change.applied_to(current), defaults) {
-                    change.values.remove(key);
-                    change.kept.push(key.clone());
-                    continue;
-                }
-            }
-            change.after.given.remove(key);
         }
         change
     }
 }
 
-/// Whether it is harmless to take back the setting `key` of a topic. `with` are the topic's
-/// settings before that, and `without` those after it.
+/// Whether a topic retains and protects its records at least as well when its setting `key` changes.
+/// `old` and `new` are all of the topic's own settings before and after that.
 ///
-/// It is harmless if the topic retains and protects its records at least as well as before. A change
-/// of retention counts as harmful unless the brokers' `defaults` are known.
+/// A change of retention counts as harmful unless the brokers' `defaults` are known.
 pub(super) fn is_harmless(
     key: &str,
-    with: &Settings,
-    without: &Settings,
+    old: &Settings,
+    new: &Settings,
     defaults: Option<&Config>,
 ) -> bool {
-    // Applies `rule` to the effective configurations before and after.
-    let holds = |rule: fn(&LogConfig, &LogConfig) -> bool| {
+    // Applies `test` to the effective configurations, in which the defaults fill the gaps.
+    let holds = |test: fn(&LogConfig, &LogConfig) -> bool| {
         defaults.is_some_and(|config| {
-            rule(&LogConfig::lenient(config, with), &LogConfig::lenient(config, without))
+            test(&LogConfig::lenient(config, old), &LogConfig::lenient(config, new))
         })
     };
     match key {
@@ -179,18 +195,17 @@ pub(super) fn is_harmless(
         }
         // Masks hide fields of records from some readers. The strategy selects the schemas that mark
         // these fields, so it matters only in a masked topic.
-        _ if key.ends_with(".subject.name.strategy") => !with.contains_key("masked.tags"),
-        // This setting lists all that readers of masked records get, and the rest is masked. It is
-        // never taken back.
+        _ if key.ends_with(".subject.name.strategy") => !old.contains_key("masked.tags"),
+        // `masked.except` lists the only fields that are not masked. Without it, more would show.
         masks::EXCEPT => false,
-        _ if LASTING.contains(&key) || masks::DETAILS.contains(&key) => {
-            // These settings protect records, say where they are stored, or say how they are
-            // masked. Such a setting may go only if it is switched off anyway.
-            with.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
+        // These settings protect records, say where they are stored, or say how they are masked.
+        // Such a setting may go only if it is switched off anyway.
+        _ if PROTECTING.contains(&key) || masks::DETAILS.contains(&key) => {
+            old.get(key).is_some_and(|value| matches!(&**value, "" | "false" | "none"))
         }
-        // Any other setting may be taken back, with one exception. `UNMASKED_TAGS` lists masked
-        // fields that the topic's Iceberg table gets in clear. Deleting it is harmless, but
-        // returning to an earlier value could reveal fields.
-        _ => key != tables::UNMASKED_TAGS || !without.contains_key(key),
+        // This lists the masked fields that the topic's Iceberg table gets in clear. Deleting it hides
+        // more, but returning to an earlier value could reveal fields.
+        tables::UNMASKED_TAGS => !new.contains_key(key),
+        _ => true,
     }
 }
