@@ -14,7 +14,7 @@ use super::model::{DEFAULT, Item, Topic};
 use super::overrides::LATE;
 use super::steps::{Action, Plan, Step};
 use super::wanted::Wanted;
-use super::{ITERATIONS, PAUSE, Settings};
+use super::{ALL_BROKERS, ITERATIONS, PAUSE, Settings};
 use crate::command::Failure;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::{TIMEOUT_MS, acls, settings, topics, users};
@@ -40,8 +40,6 @@ const PARTITIONS_MAX: i32 = 5_000;
 const ERRORS_SHOWN: usize = 20;
 /// How long the start of a mirror is retried while its link is not ready.
 const LINK_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The name of the config resource that has the settings of all brokers.
-const ALL_BROKERS: &str = "";
 
 /// Sends the steps of a plan, and collects the errors of single items.
 struct Sender<'a> {
@@ -210,7 +208,7 @@ impl Sender<'_> {
             error.code(),
             Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed)
         );
-        let message = self.wanted.about(item, error);
+        let message = self.wanted.error_about(item, error);
         match &mut self.rehearsal {
             Some(rehearsal) if is_denial => rehearsal.denials.push(message),
             _ => self.errors.push(message),
@@ -290,7 +288,7 @@ impl Sender<'_> {
                     ));
                 }
                 Action::Alter(changes) => {
-                    let new_values = changes.iter().map(|(key, [_, new])| (key, new.clone()));
+                    let new_values = changes.iter().map(|(key, [_old, new])| (key, new.clone()));
                     changed.push(settings::change(settings::TOPIC, name, new_values));
                 }
                 &Action::Grow(count) => {

@@ -23,7 +23,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
     for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
         let entry = &mut file["topics"][name];
         // A running mirror takes its size from its source, so the file must not state one.
-        *entry = match present.running(name) {
+        *entry = match present.running_mirror(name) {
             Some(_) => json!({}),
             None => json!({"partitions": topic.partitions, "replicas": topic.replicas}),
         };
@@ -87,7 +87,7 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
 
     // List each topic that is being mirrored under its link, by the name that it has at the source.
     for name in present.mirrors.keys() {
-        let Some(mirror) = present.running(name) else { continue };
+        let Some(mirror) = present.running_mirror(name) else { continue };
         push(&mut file["links"][&mirror.link]["topics"], json!(mirror.name_at_source(name)));
     }
     serde_saphyr::to_string(&file).map_err(|error| Failure::new(error.to_string()))

@@ -46,7 +46,7 @@ pub(super) fn check(
             let sum = count_partitions(present, &changed, prefix);
             if sum > limit {
                 let why = format!("{sum} partitions would exceed {key}={limit}");
-                return Err(wanted.about(&step.item, why));
+                return Err(wanted.error_about(&step.item, why));
             }
         }
     }
@@ -69,7 +69,7 @@ fn changed_topics(present: &Present, plan: &Plan, rehearsed: &Topics) -> Topics 
             }
             Action::Grow(count) => topic.partitions = Some(*count),
             Action::Alter(changes) => {
-                for (key, [_, new]) in changes {
+                for (key, [_old, new]) in changes {
                     match new {
                         Some(value) => topic.config.insert(key.clone(), value.clone()),
                         None => topic.config.remove(key),
@@ -98,15 +98,16 @@ fn check_rule(
     };
 
     for (name, topic) in changed.iter().filter(|(_, topic)| has_all_values_for(text, topic)) {
-        let after = for_rules(name, topic);
-        // An existing topic may go on breaking a rule that it breaks already.
+        let after = as_rules_see_it(name, topic);
+        // An existing topic may go on breaking a rule that it breaks already. The rule is set before
+        // the topic changes, so the same `rules` apply before and after.
         let broken = match present.topics.get(name) {
-            Some(before) => rules.newly_broken(&rules, for_rules(name, before), after),
+            Some(before) => rules.newly_broken(&rules, as_rules_see_it(name, before), after),
             None => rules.broken_by(after),
         };
         if let Some(rule) = broken {
             let item = Item::Topic(name.clone());
-            return Err(wanted.about(&item, format!("it would break the rule {rule}")));
+            return Err(wanted.error_about(&item, format!("it would break the rule {rule}")));
         }
     }
     Ok(())
@@ -123,7 +124,7 @@ fn has_all_values_for(rule: &str, topic: &Topic) -> bool {
 }
 
 /// Describes a topic as the rules see it. An unknown size becomes 0, and must not be judged.
-fn for_rules<'a>(name: &'a str, topic: &'a Topic) -> topic_rules::Topic<'a> {
+fn as_rules_see_it<'a>(name: &'a str, topic: &'a Topic) -> topic_rules::Topic<'a> {
     topic_rules::Topic {
         name,
         partitions: usize::try_from(topic.partitions.unwrap_or(0)).unwrap_or(0),

@@ -55,10 +55,12 @@ pub(crate) type Settings = BTreeMap<String, String>;
 
 /// The iterations of a new SCRAM credential.
 pub(super) const ITERATIONS: i32 = 8192;
+/// The name of the config resource that has the settings of all brokers.
+const ALL_BROKERS: &str = "";
 /// The exit code for a cluster that differs from the files.
 const DIFFERS: i32 = 4;
 /// The longest wait until a broker shows a change.
-const SPREAD_MAX: Duration = Duration::from_secs(60);
+const BROKER_WAIT_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The most rounds of `apply`. A mirror or a topic gets some of its settings only in the round after
 /// its creation.
@@ -259,11 +261,10 @@ impl<'a> Run<'a> {
         let began = Instant::now();
         let mut confirmed = BTreeSet::new();
         loop {
-            // Find a broker that has not confirmed yet. List them anew, since one may leave meanwhile.
-            let ids = cluster.node_ids().await?;
-            let unconfirmed = cluster
-                .nodes()
-                .find(|node| ids.contains(&node.id) && !confirmed.contains(&node.id));
+            // Refresh the list of brokers, since one may have left, and find one that has not
+            // confirmed yet.
+            cluster.node_ids().await?;
+            let unconfirmed = cluster.nodes().find(|node| !confirmed.contains(&node.id));
             let Some((id, address)) = unconfirmed.map(|node| (node.id, node.address())) else {
                 return Ok(());
             };
@@ -272,7 +273,8 @@ impl<'a> Run<'a> {
                 Ok(()) => {
                     confirmed.insert(id);
                 }
-                Err(_) if began.elapsed() < SPREAD_MAX => tokio::time::sleep(PAUSE).await,
+                // The broker lags, or cannot be reached. Both may pass.
+                Err(_) if began.elapsed() < BROKER_WAIT_MAX => tokio::time::sleep(PAUSE).await,
                 Err(Failure { why, .. }) => {
                     return Err(Failure::new(format!(
                         "broker {id} does not show the result: {why}"

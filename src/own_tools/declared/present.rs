@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Settings;
 use super::model::{DEFAULT, Item, Items, Topic};
+use super::{ALL_BROKERS, Settings};
 use vltava_client::admin::settings::{self, Scope};
 use vltava_client::admin::{acls, quotas, users};
 use vltava_client::{ClientError, Cluster, identity, mirrors};
 use vltava_config::describe::ConfigSource;
 use vltava_config::keys::{self, Mark};
 use vltava_config::topic_rules::is_rule;
+use vltava_config::{Config, Overlay};
 use vltava_metadata::masks;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{Filter, Link};
@@ -30,12 +31,24 @@ pub(super) struct Present {
     pub(super) items: Items,
     /// The topics that are or were mirrored.
     pub(super) mirrors: BTreeMap<String, Mirror>,
-    /// Each link, with the settings of topics that its sync copies.
-    pub(super) links: BTreeMap<String, (Link, Filter)>,
+    pub(super) links: BTreeMap<String, PresentLink>,
     /// A broker's defaults for topics, if the user may see them.
     pub(super) defaults: Option<Settings>,
     pub(super) is_vltava: bool,
-    pub(super) has_acls: bool,
+    pub(super) has_authorizer: bool,
+}
+
+/// A link that the cluster has.
+pub(super) struct PresentLink {
+    pub(super) link: Link,
+    /// Matches the names of the topic settings that the link copies from its source to its mirrors.
+    pub(super) copied_settings: Filter,
+}
+
+impl From<Link> for PresentLink {
+    fn from(link: Link) -> Self {
+        Self { copied_settings: link.filter("topic.properties"), link }
+    }
 }
 
 /// Reads the settings that each of these topics has of its own, without inherited ones.
@@ -65,6 +78,15 @@ pub(crate) fn with_source(described: Vec<settings::Setting>, source: ConfigSourc
         .collect()
 }
 
+/// Asks the first broker for its settings from which topics take their defaults.
+async fn read_topic_defaults(cluster: &mut Cluster) -> Result<Settings, ClientError> {
+    let broker_id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
+    let synonyms = keys::TOPIC.iter().flat_map(|key| keys::topic_synonyms(key.name));
+    let names = Vec::from_iter(synonyms.map(|synonym| synonym.name));
+    let values = settings::values(cluster, settings::BROKER, &broker_id, &names).await?;
+    Ok(values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+}
+
 /// Whether `named` has an item of a kind, or is `None`, which stands for everything.
 fn needs_kind(named: Option<&BTreeSet<&Item>>, is_of_kind: fn(&Item) -> bool) -> bool {
     named.is_none_or(|items| items.iter().any(|item| is_of_kind(item)))
@@ -86,7 +108,7 @@ impl Present {
 
         // A user who may not describe the cluster can still manage topics and users. So ignore a
         // denial, unless limits, links or quotas are needed.
-        if let Err(error) = present.read_cluster(cluster).await {
+        if let Err(error) = present.read_cluster_wide_settings(cluster).await {
             let is_denied = error.code() == Some(ErrorCode::ClusterAuthorizationFailed);
             let is_needed = needs_kind(named, |item| {
                 matches!(item, Item::Limit(_) | Item::Link(_) | Item::Quota(..))
@@ -96,11 +118,12 @@ impl Present {
             }
         }
 
-        // ACLs and passwords only exist or not, so their value is empty.
+        // ACLs and passwords only exist or not, so their value is empty. A password needs the ACLs
+        // too, because a plan names those that its user has beyond the files.
         if needs_kind(named, |item| matches!(item, Item::Acl(_) | Item::Password(..))) {
             // This is `None` if the cluster has no authorizer.
             let described = acls::all(cluster).await?;
-            present.has_acls = described.is_some();
+            present.has_authorizer = described.is_some();
             for acl in described.into_iter().flatten() {
                 present.items.insert(Item::Acl(acl), String::new());
             }
@@ -118,14 +141,16 @@ impl Present {
         Ok(present)
     }
 
-    /// Reads the size of all topics, and the own settings of those in `named`, or of all if it is `None`.
+    /// Reads the numbers of partitions and replicas of all topics. For the topics in `named`, or for
+    /// all if that is `None`, also reads the settings that they do not inherit from the brokers.
     async fn read_topics(
         &mut self,
         cluster: &mut Cluster,
         named: Option<&BTreeSet<&Item>>,
     ) -> Result<(), ClientError> {
-        // Ask for all topics, and create none.
-        for topic in cluster.metadata(None, false).await?.topics {
+        let all_topics = None;
+        let creates_missing_topics = false;
+        for topic in cluster.metadata(all_topics, creates_missing_topics).await?.topics {
             // Take the smallest count, because a partition that moves has more replicas for a while.
             let replicas = topic
                 .partitions
@@ -148,67 +173,81 @@ impl Present {
         Ok(())
     }
 
-    /// Reads what needs DescribeConfigs on the cluster: the brokers' defaults, the quotas, and on
-    /// Vltava also the rules, tenants' limits, links and mirrors.
-    async fn read_cluster(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
-        // Ask the first broker for the settings from which topics take their defaults.
-        let broker_id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
-        let topic_defaults = keys::TOPIC
-            .iter()
-            .flat_map(|key| keys::topic_synonyms(key.name))
-            .map(|synonym| synonym.name);
-        let names = Vec::from_iter(topic_defaults);
-        let defaults = settings::values(cluster, settings::BROKER, &broker_id, &names).await?;
-        self.defaults =
-            Some(defaults.into_iter().filter_map(|(key, value)| Some((key, value?))).collect());
+    /// Reads what needs the permission DescribeConfigs on the cluster.
+    async fn read_cluster_wide_settings(
+        &mut self,
+        cluster: &mut Cluster,
+    ) -> Result<(), ClientError> {
+        self.defaults = Some(read_topic_defaults(cluster).await?);
+        self.read_quotas(cluster).await?;
+        if self.is_vltava {
+            self.read_rules_and_tenants(cluster).await?;
+            self.read_links_and_mirrors(cluster).await?;
+        }
+        Ok(())
+    }
 
-        for quota in quotas::describe(cluster, &Default::default()).await? {
+    async fn read_quotas(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        let all_quotas = Default::default();
+        for quota in quotas::describe(cluster, &all_quotas).await? {
+            // The protocol has null for the default user, client or address.
             let names =
                 quota.entity.into_iter().map(|(kind, name)| (kind, name.unwrap_or(DEFAULT.into())));
-            let entity = Settings::from_iter(names);
+            let names_by_kind = BTreeMap::from_iter(names);
             for (key, value) in quota.values {
-                self.items.insert(Item::Quota(entity.clone(), key), value.to_string());
+                self.items.insert(Item::Quota(names_by_kind.clone(), key), value.to_string());
             }
         }
-        if !self.is_vltava {
-            return Ok(());
-        }
+        Ok(())
+    }
 
-        // Rules for topics and tenants' limits are stored as dynamic settings of all brokers.
-        let cluster_wide = settings::describe(cluster, settings::BROKER, "", Scope::All).await?;
-        for (key, value) in with_source(cluster_wide, ConfigSource::DynamicDefaultBroker) {
+    /// Reads the rules for topics and the tenants' limits. Both are dynamic settings of all brokers,
+    /// and so both become an [`Item::Limit`].
+    async fn read_rules_and_tenants(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
+        let described =
+            settings::describe(cluster, settings::BROKER, ALL_BROKERS, Scope::All).await?;
+        for (key, value) in with_source(described, ConfigSource::DynamicDefaultBroker) {
             if is_rule(&key) || tenants::prefix_in(&key).is_some() {
                 self.items.insert(Item::Limit(key), value.trim().to_owned());
             }
         }
+        Ok(())
+    }
 
+    async fn read_links_and_mirrors(&mut self, cluster: &mut Cluster) -> Result<(), ClientError> {
         for link in mirrors::list(cluster).await? {
             let name = link.name.clone();
-            // The settings that mirrored topics copy from their source.
-            let synced = link.filter("topic.properties");
             for (key, value) in &link.settings {
                 self.items.insert(Item::LinkSetting(name.clone(), key.clone()), value.clone());
             }
             self.items.insert(Item::Link(name.clone()), String::new());
-            self.links.insert(name, (link, synced));
+            self.links.insert(name, link.into());
         }
-        for stored in mirrors::stored(cluster, None).await? {
+
+        let of_all_links = None;
+        for stored in mirrors::stored(cluster, of_all_links).await? {
             self.mirrors.insert(stored.topic, stored.mirror);
         }
         Ok(())
     }
 
+    /// A configuration that has the brokers' defaults for topics, if the user may see them.
+    pub(super) fn broker_config(&self) -> Option<Config> {
+        let defaults = Overlay::new(None, Some(self.defaults.as_ref()?));
+        Some(Config::combined([]).with_overlay(defaults))
+    }
+
     /// The state of a topic that is mirrored now.
-    pub(super) fn running(&self, topic: &str) -> Option<&Mirror> {
+    pub(super) fn running_mirror(&self, topic: &str) -> Option<&Mirror> {
         self.mirrors.get(topic).filter(|mirror| mirror.phase != Phase::Stopped)
     }
 
     /// Whether the cluster itself changes this setting of a topic: a mirror's sync, or a move of replicas.
     pub(super) fn is_automatic(&self, topic: &str, key: &str) -> bool {
-        let synced = self.running(topic).and_then(|mirror| self.links.get(&mirror.link));
+        let link = self.running_mirror(topic).and_then(|mirror| self.links.get(&mirror.link));
         key.ends_with(".throttled.replicas")
             || (key != masks::MASKED_TAGS
                 && keys::is_marked(keys::TOPIC, key, Mark::Mirrored)
-                && synced.is_some_and(|(_, filter)| filter.matches(key)))
+                && link.is_some_and(|link| link.copied_settings.matches(key)))
     }
 }

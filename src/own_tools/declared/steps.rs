@@ -14,11 +14,11 @@ use super::Settings;
 use super::model::{Item, Topic};
 use super::overrides::{Change, Overrides, is_harmless, normalized};
 use super::passwords::{Comparison, Comparisons};
-use super::present::Present;
+use super::present::{Present, PresentLink};
 use super::record::{Note, Notes, Owners, Record};
 use super::wanted::Wanted;
 use crate::command::list;
-use vltava_config::{Config, Overlay, master_key};
+use vltava_config::{Config, master_key};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{masks, tables};
 use vltava_protocol::mirrors::link::{
@@ -78,8 +78,9 @@ pub(super) struct Plan {
     takeovers: Vec<String>,
     /// What other owners declare about the topics, users and links of the files. It is no difference.
     overlaps: Vec<String>,
-    /// The record to write before the steps, and the one to write after them.
+    /// The owner's notes for the time of the steps. They are written before the first step.
     pub(super) during: Notes,
+    /// The owner's notes once all steps are done.
     pub(super) after: Notes,
 }
 
@@ -102,8 +103,8 @@ impl Plan {
         secrets: &Comparisons,
         record: &Record,
     ) -> Result<Self, String> {
-        // The record to store before the steps begins as the old one, so that it still lists the
-        // items that are about to be removed.
+        // While the steps run, the owner keeps its old notes. If the run is killed, the next one
+        // then still knows the items that are to be removed.
         let plan = Self { during: record.own.clone(), ..Self::default() };
         let mut planner = Planner { wanted, present, secrets, record, plan };
         planner.plan_declared_items()?;
@@ -204,7 +205,7 @@ impl Planner<'_> {
             self.plan.during.insert(item.clone(), note.clone());
             self.plan.after.insert(item.clone(), note);
 
-            // A mirror that somebody has stopped stays so.
+            // A mirror's `value` is its name at the source. One that somebody has stopped stays so.
             let was_started =
                 matches!(item, Item::Mirror(link, _) if mirrored.contains(&(link, value.as_str())));
             if present.items.get(item) == Some(value) {
@@ -233,13 +234,16 @@ impl Planner<'_> {
         let Self { wanted, present, .. } = *self;
         let needs = match item {
             Item::Limit(_) | Item::Link(_) if !present.is_vltava => {
-                return Err(wanted.about(item, "only Vltava has rules, tenants and links"));
+                return Err(wanted.error_about(item, "only Vltava has rules, tenants and links"));
             }
-            Item::Acl(_) if !present.has_acls => {
-                return Err(wanted.about(item, "the cluster has no ACLs"));
+            Item::Acl(_) if !present.has_authorizer => {
+                return Err(wanted.error_about(item, "the cluster has no ACLs"));
             }
+            // The cluster lacks the password, and the files name only its mechanism.
             Item::Password(..) if !wanted.secrets.contains_key(item) => {
-                return Err(wanted.about(item, "the user is new, and needs password: ${env:NAME}"));
+                return Err(
+                    wanted.error_about(item, "the user is new, and needs password: ${env:NAME}")
+                );
             }
             Item::Mirror(_, topic) if present.topics.contains_key(topic) => {
                 let remark = "the topic exists, so only `cluster-mirrors --start` starts it";
@@ -248,7 +252,9 @@ impl Planner<'_> {
             }
             // Allowing access to a tag reveals the fields that are masked by it.
             Item::Acl(acl) if acl.is_about_masked_fields() && !item.is_denial() => vec![UNMASK],
-            Item::LinkSetting(link, key) => link_needs(present, link, key, Some(value)),
+            Item::LinkSetting(link, key) => {
+                consent_for_link_setting(present, link, key, Some(value))
+            }
             _ => Vec::new(),
         };
         self.push(item, Action::Set(present.items.get(item).cloned(), value.clone()), needs);
@@ -310,7 +316,7 @@ impl Planner<'_> {
         }
 
         let mut needs = match item {
-            Item::LinkSetting(link, key) => link_needs(self.present, link, key, None),
+            Item::LinkSetting(link, key) => consent_for_link_setting(self.present, link, key, None),
             // Removing a denial of a tag may reveal the fields that are masked by it.
             Item::Acl(acl) if acl.is_about_masked_fields() && item.is_denial() => vec![UNMASK],
             _ => Vec::new(),
@@ -327,7 +333,8 @@ impl Planner<'_> {
     /// Keeps the notes on the running mirrors that have left the files, since no step stops a mirror.
     fn keep_running_mirrors(&mut self) {
         for item in self.record.own.keys().filter(|item| !self.wanted.items.contains_key(item)) {
-            if matches!(item, Item::Mirror(_, topic) if self.present.running(topic).is_some()) {
+            if matches!(item, Item::Mirror(_, topic) if self.present.running_mirror(topic).is_some())
+            {
                 self.plan.extra.push(format!(
                     "{item} has left the files, and goes on until `cluster-mirrors --stop`"
                 ));
@@ -353,21 +360,8 @@ impl Planner<'_> {
     /// Adds the steps that create or change the declared topics.
     fn plan_topics(&mut self) {
         let Self { wanted, present, .. } = *self;
-        // The brokers' configuration, if the user may see it.
-        let defaults = present
-            .defaults
-            .as_ref()
-            .map(|defaults| Config::combined([]).with_overlay(Overlay::new(None, Some(defaults))));
-
-        // The declared links, each with its filter of topics to mirror.
-        let mut links = Vec::new();
-        for item in wanted.items.keys() {
-            if let Item::Link(name) = item {
-                let link = wanted.link(name);
-                links.push((link.filter("topics"), link));
-            }
-        }
-
+        let defaults = present.broker_config();
+        let links = wanted.links_with_topic_filters();
         for (name, topic) in &wanted.topics {
             if let Some(current) = present.topics.get(name) {
                 self.change_settings(name, &topic.config, &current.config, defaults.as_ref());
@@ -416,7 +410,7 @@ impl Planner<'_> {
 
         if !change.values.is_empty() {
             // The change needs consent if it may delete records or reveal masked fields.
-            let needs = topic_needs(current, &change.applied_to(current), defaults);
+            let needs = consent_for_topic_settings(current, &change.applied_to(current), defaults);
             let mut old_and_new = BTreeMap::new();
             for (key, new) in change.values {
                 let old = current.get(&key).cloned();
@@ -484,7 +478,7 @@ impl Planner<'_> {
         if let (Some(wanted), Some(count)) = (topic.partitions, current.partitions)
             && wanted != count
         {
-            if wanted > count && self.present.running(name).is_none() {
+            if wanted > count && self.present.running_mirror(name).is_none() {
                 self.push(&item, Action::Grow(wanted), Vec::new());
             } else {
                 self.plan
@@ -518,7 +512,7 @@ fn differs(key: &str, value: Option<&str>, current: &Settings) -> bool {
 /// source after a failover.
 fn topic_using_link<'a>(present: &'a Present, link: &str) -> Option<&'a String> {
     for (topic, mirror) in present.mirrors.iter().filter(|(_, mirror)| mirror.link == link) {
-        if present.running(topic).is_some() || mirror.handover == Some(Handover::FenceDue) {
+        if present.running_mirror(topic).is_some() || mirror.handover == Some(Handover::FenceDue) {
             return Some(topic);
         }
     }
@@ -539,7 +533,7 @@ fn will_be_mirrored(name: &str, links: &[(Filter, Link)], wanted: &Wanted) -> bo
 
 /// Returns the options that must allow a change of a topic's settings from `before` to `after`:
 /// `--allow-loss` if it may delete records, and `--allow-unmask` if it may reveal data.
-fn topic_needs(
+fn consent_for_topic_settings(
     before: &Settings,
     after: &Settings,
     defaults: Option<&Config>,
@@ -602,37 +596,38 @@ fn may_reveal_data(before: &Settings, after: &Settings) -> bool {
         || ends_encryption
 }
 
-/// Returns the options that the user must give to set `key` of the link `name` to `value`, or to
-/// remove it if `value` is `None`. A link that does not exist yet needs none.
-fn link_needs(
+/// Returns the options of `apply` that must allow setting `key` of the link `name` to `value`, or
+/// removing it if `value` is `None`. A link that does not exist yet needs none.
+fn consent_for_link_setting(
     present: &Present,
     name: &str,
     key: &str,
     value: Option<&String>,
 ) -> Vec<&'static str> {
-    // `synced` and `will_sync` match the topic settings that the link copies from the source to its
-    // mirrors, before and after the change.
-    let Some((before, synced)) = present.links.get(name) else { return Vec::new() };
-    let mut after = Link::clone(before);
-    after.settings.remove(key);
-    if let Some(value) = value {
-        after.settings.insert(key.to_owned(), value.clone());
-    }
-    let will_sync = after.filter("topic.properties");
+    let Some(before) = present.links.get(name) else { return Vec::new() };
+    let mut changed = before.link.clone();
+    match value {
+        Some(value) => changed.settings.insert(key.to_owned(), value.clone()),
+        None => changed.settings.remove(key),
+    };
+    let after = PresentLink::from(changed);
+    let copies_before = |setting: &str| before.copied_settings.matches(setting);
+    let copies_after = |setting: &str| after.copied_settings.matches(setting);
 
-    // Records can be lost in three ways. The change may switch on a setting that lets mirrors give
-    // up records or fields. It may remove a retention that the link gives its topics in place of
-    // the source's. Or the link may begin to copy the source's retention.
+    // Records can be lost in three ways. First, mirrors may be allowed to give up records or fields.
     let accepts_losses =
-        [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) && after.is_on(key);
+        [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) && after.link.is_on(key);
+    // Second, the link may stop giving its topics a retention, or tiered storage, of their own.
     let drops_retention_override = value.is_none()
         && key.starts_with(TOPIC_CONFIG)
         && (key.contains(".retention.") || key.contains(".remote."));
-    let starts_syncing_retention =
-        RETAINING.iter().any(|key| will_sync.matches(key) && !synced.matches(key));
-    let is_loss = accepts_losses || drops_retention_override || starts_syncing_retention;
+    // Third, the link may begin to copy the source's retention.
+    let starts_copying_retention =
+        RETAINING.into_iter().any(|setting| copies_after(setting) && !copies_before(setting));
+    let is_loss = accepts_losses || drops_retention_override || starts_copying_retention;
+
     // Masked fields may become visible if the link stops copying the source's masked tags.
-    let is_unmasked = synced.matches(masks::MASKED_TAGS) && !will_sync.matches(masks::MASKED_TAGS);
+    let is_unmasked = copies_before(masks::MASKED_TAGS) && !copies_after(masks::MASKED_TAGS);
     consent_options(is_loss, is_unmasked)
 }
 

@@ -42,7 +42,7 @@ impl Cluster {
         let present = Present {
             defaults: Some(BTreeMap::new()),
             is_vltava: true,
-            has_acls: true,
+            has_authorizer: true,
             ..Present::default()
         };
         Self { present, notes: BTreeMap::new(), secrets: BTreeMap::new(), take_from: Vec::new() }
@@ -142,9 +142,7 @@ impl Cluster {
             }
             (item, Action::Set(_, value)) => {
                 if let Item::Link(name) | Item::LinkSetting(name, _) = &item {
-                    let link = wanted.link(name);
-                    let synced = link.filter("topic.properties");
-                    present.links.insert(name.clone(), (link, synced));
+                    present.links.insert(name.clone(), wanted.link(name).into());
                 }
                 present.items.insert(item, value);
             }
@@ -566,7 +564,7 @@ fn topics_are_held_to_the_limits_that_the_same_file_declares() {
 fn what_the_cluster_cannot_have_is_refused_with_its_line() {
     let mut kafka = Cluster::new();
     kafka.present.is_vltava = false;
-    kafka.present.has_acls = false;
+    kafka.present.has_authorizer = false;
     for (yaml, end) in [
         (link("").as_str(), ":1: link east: only Vltava has rules, tenants and links"),
         (ANN_READS, ":1: User:ann: allow Read on topic orders: the cluster has no ACLs"),

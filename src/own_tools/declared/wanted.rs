@@ -15,7 +15,7 @@ use super::{Settings, format};
 use crate::kubernetes::disks;
 use vltava_config::{keys, parse_value, topic_rules};
 use vltava_network::sasl::scram::Mechanism;
-use vltava_protocol::mirrors::link::{Link, is_secret};
+use vltava_protocol::mirrors::link::{Filter, Link, is_secret};
 use vltava_protocol::{encoding, tenants};
 use vltava_security::vocabulary::CLUSTER_NAME;
 use vltava_tools::amounts::convert_setting;
@@ -110,13 +110,25 @@ impl Wanted {
         Link { name: name.to_owned(), settings: settings.collect() }
     }
 
+    /// The declared links, each with the pattern of the source's topics that it mirrors by itself.
+    pub(super) fn links_with_topic_filters(&self) -> Vec<(Filter, Link)> {
+        let mut links = Vec::new();
+        for item in self.items.keys() {
+            if let Item::Link(name) = item {
+                let link = self.link(name);
+                links.push((link.filter("topics"), link));
+            }
+        }
+        links
+    }
+
     /// Whether the files give `user` a password, and do not only name its mechanisms.
     pub(super) fn sets_password_of(&self, user: &str) -> bool {
         Item::passwords_of(user).iter().any(|item| self.secrets.contains_key(item))
     }
 
-    /// A message about an item, with its place in the files.
-    pub(super) fn about(&self, item: &Item, why: impl std::fmt::Display) -> String {
+    /// An error message about `item`, which begins with its file and line.
+    pub(super) fn error_about(&self, item: &Item, why: impl std::fmt::Display) -> String {
         let place = self.places.get(item).map(|place| format!("{place}: ")).unwrap_or_default();
         format!("{place}{item}: {why}")
     }
