@@ -15,7 +15,7 @@ use vltava_protocol::encoding;
 const NODES_MAX: usize = 10_000_000;
 
 /// The entries of a mapping, each with its name and its line.
-pub(super) struct Named<T>(pub(super) Vec<(String, u64, T)>);
+pub(super) struct Named<T>(Vec<(String, u64, T)>);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -144,6 +144,15 @@ fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T
 /// variable of a template leaves a null, which must not be taken for the default.
 fn empty_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
+}
+
+impl<T> IntoIterator for Named<T> {
+    type Item = (String, u64, T);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
 }
 
 impl<T> Default for Named<T> {

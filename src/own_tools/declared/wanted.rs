@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
-use super::format::Named;
 use super::model::{Item, Items, Rule, Topic};
 use super::{Settings, format};
 use crate::kubernetes::disks;
@@ -21,9 +20,13 @@ use vltava_security::vocabulary::CLUSTER_NAME;
 use vltava_tools::amounts::convert_setting;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// The deepest nesting of folders. It ends the search in a loop of symbolic links.
 const FOLDERS_DEEP_MAX: usize = 8;
 /// The kinds of names that a quota can have.
 const ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
+
+/// The value of an item that only exists or not, such as an ACL, or whose value is a secret.
+const NO_VALUE: String = String::new();
 
 /// The error has the line number of a mistake, and its description.
 type Checked = Result<(), (u64, String)>;
@@ -52,8 +55,8 @@ pub(super) struct Wanted {
     pub(super) places: BTreeMap<Item, String>,
     /// The users and other entries that the files name: see [`Item::entry`].
     pub(super) entries: BTreeSet<String>,
-    /// The file that is being read.
-    path: String,
+    /// The file that is being read, for the `places` of its items.
+    current_file: String,
     need_of_secrets: Secrets,
 }
 
@@ -73,31 +76,30 @@ impl Wanted {
         let mut wanted = Self { need_of_secrets, ..Self::default() };
         let mut owners = BTreeSet::new();
         for path in files {
-            wanted.path = path.display().to_string();
-            let documents = format::parse(&wanted.path, &read(&path)?)?;
-            if documents.is_empty() {
-                return Err(format!("{} is empty: write {{}} to declare nothing", wanted.path));
-            }
-            for mut file in documents {
-                if file.owner.as_deref() == Some("") {
-                    return Err(format!("{}: owner is empty: give it a name", wanted.path));
-                }
-                owners.extend(file.owner.take());
-                wanted
-                    .add_file(file)
-                    .map_err(|(line, why)| format!("{}:{line}: {why}", wanted.path))?;
-            }
+            owners.extend(wanted.add_file(&path)?);
+        }
+        wanted.owner = only_owner(owners)?;
+        Ok(wanted)
+    }
+
+    /// Adds what the YAML documents in the file at `path` declare. Returns the owners that they name.
+    fn add_file(&mut self, path: &Path) -> Result<Vec<String>, String> {
+        let name = path.display().to_string();
+        let documents = format::parse(&name, &read(path)?)?;
+        if documents.is_empty() {
+            return Err(format!("{name} is empty: write {{}} to declare nothing"));
         }
 
-        // All documents that name an owner must name the same one.
-        wanted.owner = owners.pop_first().unwrap_or_else(|| "default".to_owned());
-        match owners.first() {
-            Some(other) => Err(format!(
-                "the files have two owners, {} and {other}: apply each alone",
-                wanted.owner
-            )),
-            None => Ok(wanted),
+        self.current_file.clone_from(&name);
+        let mut owners = Vec::new();
+        for mut document in documents {
+            if document.owner.as_deref() == Some("") {
+                return Err(format!("{name}: owner is empty: give it a name"));
+            }
+            owners.extend(document.owner.take());
+            self.add_document(document).map_err(|(line, why)| format!("{name}:{line}: {why}"))?;
         }
+        Ok(owners)
     }
 
     /// A link as the files declare it, with its secrets.
@@ -135,7 +137,7 @@ impl Wanted {
 
     /// Adds an item that is declared at `line` of the current file. Only an ACL may be declared twice.
     fn add(&mut self, item: Item, line: u64, value: String) -> Checked {
-        let earlier = self.places.insert(item.clone(), format!("{}:{line}", self.path));
+        let earlier = self.places.insert(item.clone(), format!("{}:{line}", self.current_file));
         if let Some(earlier) = earlier
             && !matches!(item, Item::Acl(_))
         {
@@ -166,7 +168,7 @@ impl Wanted {
             }
         };
         self.secrets.insert(item.clone(), secret);
-        self.add(item, line, String::new())
+        self.add(item, line, NO_VALUE)
     }
 
     fn add_topic(&mut self, name: String, line: u64, topic: format::Topic) -> Checked {
@@ -176,7 +178,7 @@ impl Wanted {
         }
 
         let mut settings = Settings::new();
-        for (key, line, value) in config.0 {
+        for (key, line, value) in config {
             let text = setting_text(&value)
                 .and_then(|text| resolve_references(&text))
                 .map_err(|why| (line, why))?;
@@ -188,66 +190,68 @@ impl Wanted {
             settings.insert(key, text);
         }
         self.topics.insert(name.clone(), Topic { partitions, replicas, config: settings });
-        self.add(Item::Topic(name), line, String::new())
+        self.add(Item::Topic(name), line, NO_VALUE)
     }
 
     /// Adds everything that one YAML document declares. Stops at the first mistake, whose line number
     /// is in the error.
-    fn add_file(&mut self, file: format::File) -> Checked {
-        let Named(topics) = file.topics;
-        for (name, line, topic) in topics {
+    fn add_document(&mut self, document: format::File) -> Checked {
+        for (name, line, topic) in document.topics {
             self.add_topic(name, line, topic)?;
         }
-
-        let Named(principals) = file.principals;
-        for (name, line, principal) in principals {
-            if !name.contains(':') {
-                return Err((
-                    line,
-                    format!("the principal {name} lacks its kind, as in Group:{name}"),
-                ));
-            }
-            self.add_acls(&name, principal.acls)?;
+        for (name, line, principal) in document.principals {
+            self.add_principal(&name, line, principal)?;
         }
-
-        // A quota is one mapping with both the names that it applies to and its values.
-        for Spanned { value, referenced, .. } in file.quotas {
-            let (entity, values): (Settings, Settings) =
-                value.into_iter().partition(|(key, _)| ENTITIES.contains(&key.as_str()));
-            if entity.is_empty() || values.is_empty() {
-                return Err((
-                    referenced.line(),
-                    format!("a quota needs a value, and one of {}", ENTITIES.join(", ")),
-                ));
-            }
-            for (key, text) in values {
-                self.add_quota(&entity, key, referenced.line(), &text)?;
-            }
+        for quota in document.quotas {
+            self.add_listed_quota(line_of(&quota), quota.value)?;
         }
-
-        // A rule restricts the topics that may be created. It is stored as a setting of all brokers.
-        let Named(rules) = file.rules;
-        for (name, line, text) in rules {
-            let key = format!("{}{name}", topic_rules::PREFIX);
-            topic_rules::validate(&key, &text, false).map_err(|why| (line, why))?;
-            self.add(Item::Limit(key), line, text.trim().to_owned())?;
+        for (name, line, text) in document.rules {
+            self.add_topic_rule(&name, line, &text)?;
         }
-
-        let Named(tenants) = file.tenants;
-        for (prefix, line, tenant) in tenants {
+        for (prefix, line, tenant) in document.tenants {
             self.add_tenant(&prefix, line, &tenant)?;
         }
-
-        let Named(users) = file.users;
-        for (name, line, user) in users {
+        for (name, line, user) in document.users {
             self.add_user(&name, line, user)?;
         }
-
-        let Named(links) = file.links;
-        for (name, line, link) in links {
+        for (name, line, link) in document.links {
             self.add_link(&name, line, link)?;
         }
         Ok(())
+    }
+
+    /// Adds the ACLs of a principal such as `Group:auditors`.
+    fn add_principal(&mut self, name: &str, line: u64, principal: format::Principal) -> Checked {
+        if !name.contains(':') {
+            return Err((line, format!("the principal {name} lacks its kind, as in Group:{name}")));
+        }
+        self.add_acls(name, principal.acls)
+    }
+
+    /// Adds an element of the list `quotas`. Its `fields` are both the names that it applies to, and
+    /// its values.
+    fn add_listed_quota(&mut self, line: u64, fields: Settings) -> Checked {
+        let (entity, values): (Settings, Settings) =
+            fields.into_iter().partition(|(key, _)| ENTITIES.contains(&key.as_str()));
+        if entity.is_empty() || values.is_empty() {
+            return Err((
+                line,
+                format!("a quota needs a value, and one of {}", ENTITIES.join(", ")),
+            ));
+        }
+        for (key, text) in values {
+            self.add_quota(&entity, key, line, &text)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a rule that topics must meet. Like a tenant's limit, it is a setting of all brokers, and so
+    /// an [`Item::Limit`].
+    fn add_topic_rule(&mut self, name: &str, line: u64, text: &str) -> Checked {
+        let key = format!("{}{name}", topic_rules::PREFIX);
+        let is_for_one_broker = false;
+        topic_rules::validate(&key, text, is_for_one_broker).map_err(|why| (line, why))?;
+        self.add(Item::Limit(key), line, text.trim().to_owned())
     }
 
     /// Adds the limits on the disk space and the partitions of the topics whose names begin with `prefix`.
@@ -276,7 +280,7 @@ impl Wanted {
             return Err((line, format!("write the user {name} without User:")));
         }
         // A user with a password gets SCRAM-SHA-512 by default. `password_secret` names a Secret of
-        // Kubernetes, which only the Helm chart can read, so here it merely shows that there is one.
+        // Kubernetes that only the Helm chart can read. Here it only says that the user has a password.
         if user.mechanisms.is_empty() && (user.password.is_some() || user.password_secret.is_some())
         {
             user.mechanisms.push(Mechanism::Sha512.name().to_owned());
@@ -288,22 +292,21 @@ impl Wanted {
             let item = Item::Password(name.to_owned(), mechanism);
             match &user.password {
                 Some(password) if password.value.starts_with("${") => {
-                    self.add_secret(item, password.referenced.line(), password.value.clone())?
+                    self.add_secret(item, line_of(password), password.value.clone())?
                 }
                 Some(password) => {
                     return Err((
-                        password.referenced.line(),
+                        line_of(password),
                         "a password is ${env:NAME} or ${file:PATH}".to_owned(),
                     ));
                 }
                 // Without a password, the files only declare that the credential exists.
-                None => self.add(item, line, String::new())?,
+                None => self.add(item, line, NO_VALUE)?,
             }
         }
 
         let entity = Settings::from([("user".to_owned(), name.to_owned())]);
-        let Named(quotas) = user.quotas;
-        for (key, line, text) in quotas {
+        for (key, line, text) in user.quotas {
             self.add_quota(&entity, key, line, &text)?;
         }
         self.add_acls(&format!("User:{name}"), user.acls)
@@ -318,22 +321,22 @@ impl Wanted {
 
     /// Adds an item for each operation of each of the `acls` of `principal`.
     fn add_acls(&mut self, principal: &str, acls: Vec<Spanned<format::Acl>>) -> Checked {
-        // Note that the files name this principal, even without ACLs. Removing the ACLs of a
-        // principal that has left the files needs `--prune`.
+        // The files name this principal even if it has no ACLs. A plan needs to know that: it removes
+        // a named principal's former ACLs freely, but those of any other only with `--prune`.
         self.entries.insert(principal.to_owned());
-        for Spanned { value: acl, referenced, .. } in acls {
-            let line = referenced.line();
-            for rule in rules_of(&acl).map_err(|why| (line, why))? {
+        for acl in acls {
+            let line = line_of(&acl);
+            for rule in rules_of(&acl.value).map_err(|why| (line, why))? {
                 let binding = rule.acl(principal.to_owned()).map_err(|why| (line, why))?;
-                self.add(Item::Acl(binding), line, String::new())?;
+                self.add(Item::Acl(binding), line, NO_VALUE)?;
             }
         }
         Ok(())
     }
 
     fn add_link(&mut self, name: &str, line: u64, link: format::Link) -> Checked {
-        self.add(Item::Link(name.to_owned()), line, String::new())?;
-        for (key, line, value) in link.config.0 {
+        self.add(Item::Link(name.to_owned()), line, NO_VALUE)?;
+        for (key, line, value) in link.config {
             let text = setting_text(&value).map_err(|why| (line, why))?;
             let item = Item::LinkSetting(name.to_owned(), key.clone());
             if is_secret(&key) {
@@ -345,12 +348,28 @@ impl Wanted {
         }
 
         let declared = self.link(name);
-        for Spanned { value, referenced, .. } in link.topics {
-            let item = Item::Mirror(name.to_owned(), declared.name_here(&value));
-            self.add(item, referenced.line(), value)?;
+        for name_at_source in link.topics {
+            let item = Item::Mirror(name.to_owned(), declared.name_here(&name_at_source.value));
+            self.add(item, line_of(&name_at_source), name_at_source.value)?;
         }
         Ok(())
     }
+}
+
+/// The owner of a set of files, of which all documents that name an owner must name the same.
+fn only_owner(owners: BTreeSet<String>) -> Result<String, String> {
+    match Vec::from_iter(owners).as_slice() {
+        [] => Ok("default".to_owned()),
+        [owner] => Ok(owner.clone()),
+        [first, second, ..] => {
+            Err(format!("the files have two owners, {first} and {second}: apply each alone"))
+        }
+    }
+}
+
+/// The line of the file in which `value` stands.
+fn line_of<T>(value: &Spanned<T>) -> u64 {
+    value.referenced.line()
 }
 
 /// Expands an ACL of the files into one rule for each of its operations, with the defaults filled in.
