@@ -7,20 +7,31 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::model::{DEFAULT, Item, Rule};
+use super::Settings;
+use super::model::{DEFAULT, Item, Rule as AclRule};
 use super::present::Present;
 use crate::command::Failure;
-use crate::mirrors::is_private;
+use crate::mirrors::is_private as is_internal_topic;
 use vltava_config::topic_rules;
 use vltava_protocol::mirrors::link::is_secret;
 use vltava_protocol::tenants;
 
 /// Returns the YAML file that declares what the cluster has. Secrets of links become references to
 /// variables of the environment.
-pub(super) fn text(present: &Present) -> Result<String, Failure> {
+pub(super) fn to_yaml(present: &Present) -> Result<String, Failure> {
     // Assigning to a missing key of a JSON value creates the objects on its path.
     let mut file = json!({});
-    for (name, topic) in present.topics.iter().filter(|(name, _)| !is_private(name)) {
+    write_topics(&mut file, present);
+    for (item, value) in &present.items {
+        write_item(&mut file, item, value);
+    }
+    write_acls(&mut file, present);
+    write_mirrors(&mut file, present);
+    serde_saphyr::to_string(&file).map_err(|error| Failure::new(error.to_string()))
+}
+
+fn write_topics(file: &mut Value, present: &Present) {
+    for (name, topic) in present.topics.iter().filter(|(name, _)| !is_internal_topic(name)) {
         let entry = &mut file["topics"][name];
         // A running mirror takes its size from its source, so the file must not state one.
         *entry = match present.running_mirror(name) {
@@ -30,52 +41,63 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
         // Leave out the settings that the cluster changes by itself.
         for (key, value) in topic.config.iter().filter(|(key, _)| !present.is_automatic(name, key))
         {
-            entry["config"][key] = plain(value);
+            entry["config"][key] = unquoted_if_possible(value);
         }
     }
+}
 
-    // The ACLs that differ only in their operation become one entry.
-    let mut acls = BTreeMap::<_, Vec<_>>::new();
-    for (item, value) in &present.items {
-        match item {
-            // A limit is a setting of all brokers. Its key names either a tenant or a rule.
-            Item::Limit(key) => match tenants::prefix_in(key) {
-                Some(prefix) => {
-                    let limit = if key.starts_with(tenants::DISK) { "disk" } else { "partitions" };
-                    file["tenants"][prefix][limit] = plain(value);
-                }
-                None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
-            },
-            Item::Quota(entity, key) => {
-                // The quota of one named user goes under that user, and any other into a list.
-                match entity.get("user").filter(|user| entity.len() == 1 && *user != DEFAULT) {
-                    Some(user) => file["users"][user]["quotas"][key] = plain(value),
-                    None => {
-                        let mut quota = json!(entity);
-                        quota[key] = plain(value);
-                        push(&mut file["quotas"], quota);
-                    }
-                }
+/// Writes an item that has a line of its own in the file.
+fn write_item(file: &mut Value, item: &Item, value: &str) {
+    match item {
+        // A limit is a setting of all brokers. Its key names either a tenant or a rule for topics.
+        Item::Limit(key) => match tenants::prefix_in(key) {
+            Some(prefix) => {
+                let limit = if key.starts_with(tenants::DISK) { "disk" } else { "partitions" };
+                file["tenants"][prefix][limit] = unquoted_if_possible(value);
             }
-            Item::Password(user, mechanism) => {
-                push(&mut file["users"][user]["mechanisms"], json!(mechanism))
-            }
-            Item::Acl(acl) => {
-                let mut rule = Rule::from_acl(acl);
-                let operation = std::mem::take(&mut rule.operation);
-                acls.entry((&acl.principal, rule)).or_default().push(operation);
-            }
-            Item::LinkSetting(link, key) if is_secret(key) => {
-                let variable = format!("{link}_{key}").replace(['.', '-'], "_").to_uppercase();
-                file["links"][link]["config"][key] = json!(format!("${{env:{variable}}}"));
-            }
-            Item::LinkSetting(link, key) => file["links"][link]["config"][key] = plain(value),
-            // Topics are written above and mirrors below. A link appears through its settings.
-            Item::Topic(_) | Item::Link(_) | Item::Mirror(..) => {}
+            None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
+        },
+        Item::Quota(entity, key) => write_quota(file, entity, key, value),
+        Item::Password(user, mechanism) => {
+            push(&mut file["users"][user]["mechanisms"], json!(mechanism))
+        }
+        Item::LinkSetting(link, key) if is_secret(key) => {
+            let variable = format!("{link}_{key}").replace(['.', '-'], "_").to_uppercase();
+            file["links"][link]["config"][key] = json!(format!("${{env:{variable}}}"));
+        }
+        Item::LinkSetting(link, key) => {
+            file["links"][link]["config"][key] = unquoted_if_possible(value)
+        }
+        // A link appears through its settings. The other three have functions of their own.
+        Item::Link(_) | Item::Topic(_) | Item::Acl(_) | Item::Mirror(..) => {}
+    }
+}
+
+/// Writes the quota of one named user under that user, and any other into the list `quotas`.
+fn write_quota(file: &mut Value, entity: &Settings, key: &str, value: &str) {
+    match entity.get("user") {
+        Some(user) if entity.len() == 1 && user != DEFAULT => {
+            file["users"][user]["quotas"][key] = unquoted_if_possible(value);
+        }
+        _ => {
+            let mut quota = json!(entity);
+            quota[key] = unquoted_if_possible(value);
+            push(&mut file["quotas"], quota);
         }
     }
+}
 
-    for ((principal, rule), operations) in acls {
+/// Writes the ACLs under their principals. Those that differ only in their operation become one entry.
+fn write_acls(file: &mut Value, present: &Present) {
+    let mut operations_by_entry = BTreeMap::<_, Vec<_>>::new();
+    for item in present.items.keys() {
+        let Item::Acl(acl) = item else { continue };
+        let mut rule = AclRule::from_acl(acl);
+        let operation = std::mem::take(&mut rule.operation);
+        operations_by_entry.entry((&acl.principal, rule)).or_default().push(operation);
+    }
+
+    for ((principal, rule), operations) in operations_by_entry {
         let acl = acl_entry(rule, &operations);
         // The format refuses a user whose own name begins with `User:`. So the ACLs of such a user
         // go under `principals`, as do those of all principals that are not users.
@@ -84,16 +106,17 @@ pub(super) fn text(present: &Present) -> Result<String, Failure> {
             None => push(&mut file["principals"][principal]["acls"], acl),
         }
     }
+}
 
-    // List each topic that is being mirrored under its link, by the name that it has at the source.
+/// Lists each topic that is being mirrored under its link, by the name that it has at the source.
+fn write_mirrors(file: &mut Value, present: &Present) {
     for name in present.mirrors.keys() {
         let Some(mirror) = present.running_mirror(name) else { continue };
         push(&mut file["links"][&mirror.link]["topics"], json!(mirror.name_at_source(name)));
     }
-    serde_saphyr::to_string(&file).map_err(|error| Failure::new(error.to_string()))
 }
 
-fn acl_entry(rule: Rule, operations: &[String]) -> Value {
+fn acl_entry(rule: AclRule, operations: &[String]) -> Value {
     let mut acl = json!({"resource": rule.resource, "name": rule.name, "operations": operations});
     let others = [
         ("pattern", rule.pattern, "literal"),
@@ -106,8 +129,9 @@ fn acl_entry(rule: Rule, operations: &[String]) -> Value {
     acl
 }
 
-/// A value without quotes, if it reads back as the same text.
-fn plain(text: &str) -> Value {
+/// A number or a boolean, which YAML writes without quotes, if that reads back as `text`. Otherwise
+/// the text itself.
+fn unquoted_if_possible(text: &str) -> Value {
     let bare =
         text.parse::<i64>().map(Value::from).ok().or(text.parse::<bool>().map(Value::from).ok());
     bare.filter(|value| format!("{value}") == text).unwrap_or_else(|| json!(text))

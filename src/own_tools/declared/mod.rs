@@ -69,7 +69,7 @@ const ROUNDS_MAX: usize = 3;
 /// Runs `vltava export` and returns the exit code.
 pub(crate) fn export(args: &[String]) -> i32 {
     command::run(&EXPORT, args, async |_, cluster| {
-        vltava_tools::say(&exporting::text(&Present::read(cluster, None).await?)?);
+        vltava_tools::say(&exporting::to_yaml(&Present::read(cluster, None).await?)?);
         Ok(0)
     })
 }
