@@ -112,6 +112,11 @@ pub(crate) fn apply(args: &[String]) -> i32 {
             Wanted::read(&parsed.arguments, Secrets::Required).map_err(Failure::misread)?;
         let exit_code = apply_in_turn(parsed, cluster, &wanted).await?;
         say("All brokers show the result.\n");
+        if exit_code == DIFFERS {
+            vltava_tools::complain(
+                "The files ask for more than was done: see the lines that begin with !.\n",
+            );
+        }
         Ok(exit_code)
     })
 }
