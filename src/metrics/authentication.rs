@@ -45,6 +45,12 @@ impl Default for AuthenticationMetrics {
 }
 
 impl AuthenticationMetrics {
+    /// Shows the failed logins of a new listener as 0. Prometheus sees no increase in a series that
+    /// begins with its first event, so an alert would miss the first burst of failures.
+    pub fn add_listener(&self, listener: &Arc<str>) {
+        self.failed.add([listener, "0"], 0);
+    }
+
     /// Counts a successful authentication, by SASL or by certificate.
     pub fn succeeded(&self, listener: &Arc<str>) {
         self.succeeded.add([listener, "0"], 1);

@@ -90,6 +90,8 @@ pub struct ListenerActor {
 impl ListenerActor {
     /// A listener on a bound socket.
     pub fn new(spec: ListenerSpec, watch: DeathWatch) -> Self {
+        spec.context.metrics.authentication.add_listener(&spec.name);
+
         let (alive, gone) = mpsc::channel(1);
         Self {
             spec,
