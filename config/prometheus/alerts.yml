@@ -217,6 +217,14 @@ groups:
           summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Put a new one in its place. The node notices without a restart."
 
+      # A mistyped password, or the few trial logins of `vltava apply`, stay below the threshold.
+      - alert: VltavaLoginsAreRefused
+        expr: sum by (job, listener) (increase(kafka_server_socket_server_metrics_failed_authentication_total[10m])) > 20
+        labels: {severity: warning}
+        annotations:
+          summary: "The listener {{ $labels.listener }} refuses many logins or certificates"
+          description: "A client has an old password, or somebody guesses. See 'See who is refused' in docs/secure/security.md."
+
       - alert: VltavaHealerIsStuck
         expr: max(vltava_healer_stuck) > 0
         for: 15m

@@ -226,6 +226,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="VltavaDiskFills", instance="a"}', value: 1}
 
+  - name: many refused logins raise an alert that ends by itself, and a few raise none
+    interval: 1m
+    input_series:
+      - series: 'kafka_server_socket_server_metrics_failed_authentication_total{instance="a",listener="FEW"}'
+        values: "0x5 5x4 10x30"
+      - series: 'kafka_server_socket_server_metrics_failed_authentication_total{instance="a",listener="MANY"}'
+        values: "0x5 15x35"
+      - series: 'kafka_server_socket_server_metrics_failed_authentication_total{instance="b",listener="MANY"}'
+        values: "0x5 15x35"
+    promql_expr_test:
+      - expr: count by (listener) (ALERTS{alertname="VltavaLoginsAreRefused", alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{listener="MANY"}', value: 1}
+      - {expr: 'ALERTS{alertname="VltavaLoginsAreRefused"}', eval_time: 20m, exp_samples: []}
+
   - name: each trouble with another service has one alert
     interval: 1m
     input_series:
