@@ -17,7 +17,7 @@ END = "-- end of the command"
 # These change nothing, so a reader may repeat them until the cluster has caught up.
 READING = re.compile(
     r"cluster status|--describe|--dry-run|vltava why|vltava tables$|profiles test|--switch --mirror \w+$"
-    r"|vltava tenants$|query\.py$"
+    r"|vltava tenants$|query\.py$|s_client|--topic audit --from-beginning"
 )
 # The pages leave out the line that names the cluster, and the one that only scripts get. Ids are random.
 VARYING = [(r"(?m)^(Using the|Error while executing) .*\n", ""), (r"(?<=cluster )[\w-]{22}|(?<=Undo )\w{8}", "ID")]
