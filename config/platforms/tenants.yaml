@@ -1,4 +1,6 @@
 # A shared cluster with one tenant, of docs/run/tenants.md.
+owner: platform
+
 users:
   shop:
     password: ${env:SHOP_PASSWORD}
