@@ -69,7 +69,7 @@ def test_the_sample_is_applied_exported_and_taken_back(
         assert "- User:shop: allow Read on each group with the prefix shop." in site.ends(0, "apply", files)
         site.ends(0, "apply --prune", {"owner": "other", "principals": files["principals"]})
         assert "need --prune" in site.ends(1, "apply", {"owner": "platform"})
-        site.ends(0, "apply --prune", {"owner": "platform"})
+        assert "until it has also left those of the owner other" in site.ends(4, "apply --prune", {"owner": "platform"})
         left = yaml.safe_load(site.tool("export"))
         assert set(left) == {"topics", "users", "principals"} and list(left["users"]["shop"]) == ["acls"]
         assert [acl["name"] for acl in left["users"]["shop"]["acls"]] == ["007"] and "orders" in left["topics"]

@@ -15,6 +15,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from support import apache_kafka
 from support.node import KAFKA, VLTAVA, Configured, Node, Server, free_ports, until
+from support.nodes import Nodes
 from support.web import tool
 
 SAFE = "name NOT LIKE 'prod.%' OR (replicas >= 2 AND partitions <= 4 AND retention.ms <= 604800000)"
@@ -176,3 +177,21 @@ def test_a_rule_of_the_file_holds_until_a_blank_one_replaces_it(own_node_with: C
     assert single.create("orders", 1, 1) == "names"
     assert single.for_all("--alter", "--add-config", "topic.rule.names=[]").returncode == 0
     assert single.create("orders", 1, 1) == ""
+
+
+def test_neither_apply_nor_a_broker_without_a_controller_judges_by_the_brokers_default(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, {9: "controller", 1: "broker"}, {})
+    nodes.servers[9].settings["num.partitions"] = 2
+    with ExitStack() as running:
+        running.callback(nodes.end)
+        nodes.format().start()
+        site = Admin(nodes.address, "", AdminClient({"bootstrap.servers": nodes.address}))
+        file = tmp_path / "cluster.yaml"
+        for rule, code in ("partitions >= 3", 1), ("partitions >= 2", 0):
+            file.write_text(f"rules: {{wide: {rule}}}\ntopics: {{orders: {{}}}}")
+            done = site.run("apply", str(file))
+            assert done.returncode == code, done
+
+        nodes.servers[9].kill()
+        with pytest.raises(KafkaException, match="TIMED_OUT"):
+            site.admin.create_topics([NewTopic("later", -1, -1)], request_timeout=10)["later"].result(60)

@@ -88,7 +88,7 @@ def check(release: Path, folder: Path) -> None:
         added = [{"client-id": "added", "consumer_byte_rate": 4_000_000}]
         file = declare(site, {"owner": "platform", "topics": {"orders": {"partitions": 2}}, "quotas": added})
         assert "need --prune" in run(site, "apply", file, code=1)
-        run(site, "apply --prune", file)
+        assert "until it has also left those of the owner shop" in run(site, "apply --prune", file, code=4)
         left = exported(site)
         assert set(left) == {"topics", "users", "quotas"} and list(left["users"]) == ["auditor"], left
         assert clients_with_quotas(left) == {"shop", "manual", "added"}
