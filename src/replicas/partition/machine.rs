@@ -32,6 +32,10 @@ use vltava_runtime::faults;
 /// The log end of a follower that has not fetched from this leader yet.
 const UNKNOWN: Offset = -1;
 
+/// How long a follower outside the in-sync set may make no progress before producers stop waiting
+/// for it.
+const JOINING_STALL_MAX_MS: Millis = 5_000;
+
 /// One fetch of a follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
@@ -75,6 +79,8 @@ struct Follower {
     /// The last time at which the follower had all of the leader's records.
     caught_up: Millis,
     last_fetch: Millis,
+    /// The last fetch that showed new records on the follower, or that it lacked none.
+    last_progress: Millis,
     /// The time of an earlier fetch, and the end of the leader's log then. When the follower
     /// reaches that offset, it counts as having been caught up at that time.
     goal: Option<(Millis, Offset)>,
@@ -91,6 +97,7 @@ impl Follower {
             is_eligible: false,
             caught_up,
             last_fetch: Millis::MIN,
+            last_progress: Millis::MIN,
             goal: None,
             round_trips: RoundTrips::default(),
         }
@@ -110,6 +117,9 @@ impl Follower {
             self.goal = Some((now, progress.leader_end));
         }
 
+        if progress.log_end > self.log_end || progress.log_end >= progress.leader_end {
+            self.last_progress = now;
+        }
         self.last_fetch = now;
         self.broker_epoch = progress.broker_epoch;
         self.log_start = progress.log_start;
@@ -123,6 +133,14 @@ impl Follower {
     fn is_caught_up(&self, leader_end: Offset, now: Millis, limits: Limits) -> bool {
         let has_all = self.log_end == leader_end && !self.round_trips.is_awaited();
         has_all || now.saturating_sub(self.caught_up) <= limits.lag_max_ms
+    }
+
+    /// Whether the follower is about to join the in-sync set: it is allowed to, has caught up
+    /// lately, and still makes progress. A replica on a full disk fetches without any.
+    fn is_joining(&self, now: Millis, limits: Limits) -> bool {
+        self.is_eligible
+            && now.saturating_sub(self.caught_up) <= limits.lag_max_ms
+            && now.saturating_sub(self.last_progress) <= JOINING_STALL_MAX_MS
     }
 }
 
@@ -218,8 +236,6 @@ impl Machine {
                 existing.unwrap_or_else(|| Follower::new(id, caught_up))
             })
             .collect();
-        // A follower that has left the in-sync set must catch up anew.
-        self.reset_removed_followers(partition);
 
         if self.followers.is_empty() {
             // Without followers the log moves its high watermark by itself.
@@ -242,23 +258,9 @@ impl Machine {
         self.leaving.clear();
         // If the metadata has this leader's report on inherited records, they may be committed.
         self.note_reported(partition.inherited);
-        // Do not wait for replicas outside the in-sync set until they fetch again.
+        // Do not wait for replicas outside the in-sync set until they have caught up anew.
         self.stop_waiting_for_outsiders();
         self.assert_invariants();
-    }
-
-    /// Resets the progress of the followers that `partition` has removed from the in-sync set. They
-    /// lack the records written meanwhile, and producers must not wait while they catch up.
-    fn reset_removed_followers(&mut self, partition: &PartitionRegistration) {
-        for follower in &mut self.followers {
-            let was_in_sync =
-                self.isr.contains(&follower.id) || self.leaving.contains(&follower.id);
-            if was_in_sync && !partition.isr.contains(&follower.id) {
-                follower.caught_up = Millis::MIN;
-                follower.last_fetch = Millis::MIN;
-                follower.goal = None;
-            }
-        }
     }
 
     /// The follower on the node `id`. `None` for the leader itself.
@@ -289,12 +291,18 @@ impl Machine {
         }
     }
 
-    /// Stops waiting for replicas that are not in sync, until they fetch again: the controller has removed or refused
-    /// them, perhaps because their broker is gone.
+    /// Stops waiting for the replicas that are not in sync, until they have caught up anew.
+    ///
+    /// The controller has removed or refused them, or a change of the partition has overtaken the
+    /// proposal to add them. A replica whose proposal is still pending keeps its time to catch up.
     fn stop_waiting_for_outsiders(&mut self) {
         for follower in &mut self.followers {
-            if !self.isr.contains(&follower.id) {
+            let is_proposed = self.proposed.iter().flatten().any(|(id, _)| *id == follower.id);
+            if !self.isr.contains(&follower.id) && !is_proposed {
                 follower.is_eligible = false;
+                follower.caught_up = Millis::MIN;
+                follower.last_fetch = Millis::MIN;
+                follower.goal = None;
             }
         }
     }
@@ -565,9 +573,7 @@ impl Machine {
         let is_waited_for = |follower: &&Follower| {
             // A follower that is about to join is waited for. Otherwise the high watermark would run ahead of it, and
             // it could never join under load.
-            let joins =
-                follower.is_eligible && now.saturating_sub(follower.caught_up) <= limits.lag_max_ms;
-            joins || self.electable().any(|id| id == follower.id)
+            follower.is_joining(now, limits) || self.electable().any(|id| id == follower.id)
         };
         // A deliberate bug, which the simulator must find.
         if faults::is_planted("high-watermark-ahead") {

@@ -24,8 +24,8 @@ fn leader(isr: &[NodeId]) -> Machine {
     machine
 }
 
-fn fetch(machine: &mut Machine, follower: NodeId, log_end: Offset, now: Millis) -> bool {
-    let progress = Progress {
+fn progress(follower: NodeId, log_end: Offset) -> Progress {
+    Progress {
         follower,
         broker_epoch: 7,
         log_start: 0,
@@ -35,8 +35,11 @@ fn fetch(machine: &mut Machine, follower: NodeId, log_end: Offset, now: Millis) 
         is_eligible: true,
         session: (0, 0),
         unanswered: 0,
-    };
-    machine.fetched(&progress, now).unwrap()
+    }
+}
+
+fn fetch(machine: &mut Machine, follower: NodeId, log_end: Offset, now: Millis) -> bool {
+    machine.fetched(&progress(follower, log_end), now).unwrap()
 }
 
 fn answer(machine: &mut Machine, answer: Result<Altered, ErrorCode>) -> bool {
@@ -199,6 +202,37 @@ fn a_follower_that_returns_is_waited_for_when_it_has_caught_up() {
     fetch(&mut machine, 3, 30, 4);
     fetch(&mut machine, 2, 50, 4);
     assert_eq!(machine.commit(50, 4, LIMITS), Some(40), "it would never join under load");
+}
+
+#[test]
+fn a_follower_that_yields_while_it_is_proposed_is_not_waited_for() {
+    let mut machine = leader(&[1, 2]);
+    assert!(fetch(&mut machine, 3, 20, 1));
+    // The follower reports its full disk, which changes the partition and voids the proposal.
+    let yielded = PartitionRegistration { partition_epoch: 6, ..partition(1, 5, &[1, 2]) };
+    machine.update(1, 2, &yielded);
+    fetch(&mut machine, 2, 30, 2);
+    assert_eq!(machine.commit(30, 2, LIMITS), Some(30));
+
+    assert!(!fetch(&mut machine, 3, 20, 3));
+    fetch(&mut machine, 2, 40, 4);
+    assert_eq!(machine.commit(40, 4, LIMITS), Some(40));
+}
+
+#[test]
+fn a_follower_that_stalls_just_before_it_joins_is_waited_for_only_briefly() {
+    let limits = Limits { lag_max_ms: 120_000, ..LIMITS };
+    let mut machine = leader(&[1, 2]);
+    fetch(&mut machine, 2, 40, 0);
+    assert_eq!(machine.commit(40, 0, limits), Some(40));
+    assert!(!fetch(&mut machine, 3, 30, 0), "it has caught up, but lacks committed records");
+
+    fetch(&mut machine, 2, 50, 1);
+    // Its disk is full, so it asks for the same records again and again.
+    let again = Progress { leader_end: 50, ..progress(3, 30) };
+    assert_eq!(machine.fetched(&again, JOINING_STALL_MAX_MS), Ok(false));
+    assert_eq!(machine.commit(50, JOINING_STALL_MAX_MS, limits), Some(40));
+    assert_eq!(machine.commit(50, JOINING_STALL_MAX_MS + 1, limits), Some(50));
 }
 
 #[test]
