@@ -18,6 +18,7 @@
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
 //!   offsets.deleted                  how far tombstones were removed, and missing offsets; see `removals`
+//!   start.deleted                    how far retention and commands have moved the start; see `start_reasons`
 //!   abandoned                        the records are of a history that the node has given up; see `abandoned`
 //!   aside.1767225600000/             records that were cut from the log; `kept` has the kinds of such folders
 //!   undo.1767225600000/              deleted records that can return, with the note `undo`; see the module `undo`
@@ -140,6 +141,7 @@ pub mod salvage;
 pub mod scan;
 pub mod segment;
 pub mod settings;
+pub mod start_reasons;
 mod tidy;
 mod tiered;
 mod truncate;

@@ -33,6 +33,10 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const ENCRYPTION_KEYS: &str = "encryption-keys";
 /// The facts of [`crate::removals`]. Unlike other files with this suffix, it stays.
 pub const REMOVALS: &str = "offsets.deleted";
+/// The facts of [`crate::start_reasons`]. It stays too.
+pub const START_REASONS: &str = "start.deleted";
+/// The files that end in [`DELETED`] only so that Kafka removes them.
+pub(crate) const REMOVED_BY_KAFKA: [&str; 2] = [REMOVALS, START_REASONS];
 
 /// The suffixes of a segment's files, which are all named for its first offset.
 pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];

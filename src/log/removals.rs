@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use crate::files::{Durability, remove_if_there, replace};
 use crate::open::ignore_shortage;
+use crate::start_reasons::{SharedReasons, StartReasons};
 use crate::view::PartitionView;
 use crate::{Log, OpenOptions, names};
 use vltava_protocol::error::Error;
@@ -35,20 +36,34 @@ pub struct Removals {
     pub ordered_start: Offset,
     /// The log has no record that a tombstone or an abort marker before this offset would remove.
     pub compacted_to: Offset,
+    /// A replica has seen retention or a command delete the records before this offset. Unlike
+    /// `explained_start`, it holds whatever the topic's cleanup policy is now.
+    pub deleted_start: Offset,
 }
 
 impl Removals {
     /// The content of the tagged field.
     pub fn encode(self) -> Vec<u8> {
-        let Self { start, explained_start, ordered_start, compacted_to } = self;
-        [start, explained_start, ordered_start, compacted_to].map(Offset::to_be_bytes).concat()
+        let offsets = [
+            self.start,
+            self.explained_start,
+            self.ordered_start,
+            self.compacted_to,
+            self.deleted_start,
+        ];
+        offsets.map(Offset::to_be_bytes).concat()
     }
 
-    /// Reads the tagged field. A later release may append offsets.
+    /// Reads the tagged field. Release 0.4.0 sends only the first four offsets, and a later release
+    /// may append more.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let offsets = bytes.as_chunks().0.first_chunk()?.map(Offset::from_be_bytes);
-        let [start, explained_start, ordered_start, compacted_to] = offsets;
-        Some(Self { start, explained_start, ordered_start, compacted_to })
+        let mut offsets = bytes.as_chunks().0.iter().copied().map(Offset::from_be_bytes);
+        let start = offsets.next()?;
+        let explained_start = offsets.next()?;
+        let ordered_start = offsets.next()?;
+        let compacted_to = offsets.next()?;
+        let deleted_start = offsets.next().unwrap_or(ordered_start);
+        Some(Self { start, explained_start, ordered_start, compacted_to, deleted_start })
     }
 }
 
@@ -64,10 +79,8 @@ pub(crate) struct Shared {
     missing_to: AtomicI64,
     /// How far this log has been compacted. The cleaner's checkpoint stores it.
     cleaned_to: AtomicI64,
-    /// See [`Removals::ordered_start`]. It is not stored, so that DeleteRecords needs no further
-    /// sync. After a restart only a tiered log's start counts as ordered, and a follower that has
-    /// missed a command keeps its records for one more day.
-    ordered_start: AtomicI64,
+    /// Why the start has moved. These offsets have a file of their own.
+    pub(crate) reasons: SharedReasons,
 }
 
 /// The offsets in the file, in the order of [`Shared::stored`].
@@ -88,28 +101,24 @@ impl Shared {
         }
     }
 
-    /// Records that a command has deleted the records before `start`.
-    pub(crate) fn note_order(&self, start: Offset) {
-        self.ordered_start.fetch_max(start, SeqCst);
-    }
-
     /// Lowers the offsets that lie beyond the new `end` of a truncated log.
     pub(crate) fn note_truncation(&self, end: Offset) {
         self.cleaned_to.fetch_min(end, SeqCst);
-        self.ordered_start.fetch_min(end, SeqCst);
+        self.reasons.lower_to(end);
     }
 }
 
 /// Returns the file's content: the version, the offsets, and a checksum of both.
-fn encode_file(offsets: Stored) -> String {
+pub(crate) fn encode_file<const N: usize>(offsets: [Offset; N]) -> String {
     let line = format!("0 {}", offsets.map(|offset| offset.to_string()).join(" "));
     format!("{line} {}\n", checksum(line.as_bytes()))
 }
 
 /// Reads the offsets from the file's content. Encoding them again checks version and checksum.
-fn parse(bytes: &[u8]) -> Option<Stored> {
-    let words = std::str::from_utf8(bytes).ok()?.split(' ').skip(1).take(4);
-    let offsets = Vec::from_iter(words.map_while(|word| word.parse().ok())).try_into().ok()?;
+pub(crate) fn parse<const N: usize>(bytes: &[u8]) -> Option<[Offset; N]> {
+    let words = std::str::from_utf8(bytes).ok()?.split(' ').skip(1).take(N);
+    let offsets: [Offset; N] =
+        Vec::from_iter(words.map_while(|word| word.parse().ok())).try_into().ok()?;
     (encode_file(offsets).as_bytes() == bytes).then_some(offsets)
 }
 
@@ -140,11 +149,14 @@ impl PartitionView {
     pub fn removals(&self) -> Removals {
         // An order is noted before it moves the start, so the start is read first.
         let start = self.log_start_offset();
+        let explained_start = self.missing_start().map_or(start, |missing| missing.start);
+        let reasons = self.removals.reasons.get();
         Removals {
             start,
-            explained_start: self.missing_start().map_or(start, |missing| missing.start),
-            ordered_start: self.removals.ordered_start.load(SeqCst),
+            explained_start,
+            ordered_start: reasons.ordered_start,
             compacted_to: self.compacted_to(),
+            deleted_start: reasons.deleted_start.min(explained_start),
         }
     }
 }
@@ -192,11 +204,8 @@ impl Log {
         let shared = &self.view.removals;
         shared.set([complete_from, compacted_to, missing.start, missing.end]);
         shared.cleaned_to.store(options.cleaned.min(end), SeqCst);
-        // `ordered_start` is the offset before which a command such as DeleteRecords has deleted
-        // the records, and not just this replica's retention. It is not stored, so after a restart
-        // only a tiered log's start counts as such.
-        shared.ordered_start.store(if self.view.is_tiered() { start } else { 0 }, SeqCst);
         self.stored_removals = stored;
+        self.load_start_reasons(explained);
 
         if is_missing {
             tracing::error!(partition = %self.topic_partition, from = explained, start,
@@ -283,7 +292,11 @@ impl Log {
     pub fn adopt_removals(&mut self, source: &PartitionView, is_fresh: bool) -> Result<(), Error> {
         let compacted_to = if is_fresh { source.compacted_to() } else { 0 };
         self.view.removals.set([source.complete_from(), compacted_to, 0, 0]);
-        self.explain_start(source.removals().explained_start)
+
+        let Removals { explained_start, ordered_start, deleted_start, .. } = source.removals();
+        self.view.removals.reasons.set(StartReasons { ordered_start, deleted_start });
+        self.store_start_reasons();
+        self.explain_start(explained_start)
     }
 
     /// Lowers the offsets that lie beyond the log end, for a replica that an unclean election has

@@ -21,6 +21,7 @@ use crate::Log;
 use crate::files::remove_if_there;
 use crate::segment::Segment;
 use crate::settings::{LogSettings, TierSettings};
+use crate::start_reasons::StartReasons;
 use crate::writer::Deletion;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{Millis, Offset};
@@ -55,8 +56,10 @@ impl Log {
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
         }
 
-        self.view.removals.note_order(offset);
-        self.advance_start(offset)?;
+        self.advance_start_for(
+            offset,
+            StartReasons { ordered_start: offset, deleted_start: offset },
+        )?;
         if self.view.missing_start().is_some_and(|missing| missing.start < offset) {
             self.explain_start(offset)?;
         }
@@ -105,10 +108,33 @@ impl Log {
             || now.saturating_sub(newest) < retention_ms - CLOCKS_APART_MS)
     }
 
-    /// Moves the log start offset forwards to `offset`, and adapts the leader epochs and the last
-    /// stable offset. The next round of retention deletes the segments below it. The new offset
-    /// survives a crash once it is in the checkpoint.
+    /// Moves the log start offset forwards to `offset`, as retention does. The next round of
+    /// retention deletes the segments below it. The new offset survives a crash once it is in the
+    /// checkpoint.
     pub fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
+        if offset <= self.log_start_offset() {
+            return Ok(());
+        }
+        self.advance_start_for(offset, StartReasons { ordered_start: 0, deleted_start: offset })
+    }
+
+    /// Moves the log start offset forwards to `offset`, and stores the `reasons` for that. They
+    /// count even if the log starts there already.
+    pub fn advance_start_for(
+        &mut self,
+        offset: Offset,
+        reasons: StartReasons,
+    ) -> Result<(), Error> {
+        // The reasons come first, so that no reader sees the new start without them.
+        self.view.removals.reasons.raise(reasons);
+        self.move_start(offset)?;
+        self.store_start_reasons();
+        Ok(())
+    }
+
+    /// Moves the log start offset forwards to `offset`, and adapts the leader epochs and the last
+    /// stable offset.
+    fn move_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.log_start_offset() {
             return Ok(());
         }

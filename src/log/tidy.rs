@@ -89,7 +89,7 @@ fn offsets_with_suffix(names: &BTreeSet<String>, suffix: &str) -> BTreeSet<Offse
 }
 
 /// Lists the files of the log's directory, and removes an unfinished folder of kept records.
-/// [`names::REMOVALS`] is left out, because it must stay in spite of its suffix.
+/// [`names::REMOVED_BY_KAFKA`] are left out, because they must stay in spite of their suffix.
 fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
     let dir = place.dir();
     let entries = place.files.list(&dir).map_err(Error::io(dir.display()))?;
@@ -97,7 +97,7 @@ fn list(place: &Place) -> Result<BTreeSet<String>, Error> {
         remove_folder(&*place.files, &dir.join(UNFINISHED)).map_err(Error::io(dir.display()))?;
     }
     let names = entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name);
-    Ok(names.filter(|name| name != names::REMOVALS).collect())
+    Ok(names.filter(|name| !names::REMOVED_BY_KAFKA.contains(&name.as_str())).collect())
 }
 
 fn remove(place: &Place, name: &str) -> Result<(), Error> {

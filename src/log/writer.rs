@@ -23,6 +23,7 @@ use crate::repair::Repairs;
 use crate::reserve::Reserve;
 use crate::segment::{Newest, Place, Segment};
 use crate::settings::LogSettings;
+use crate::start_reasons::StartReasons;
 use crate::view::{End, LogOffsets, PartitionView};
 use crate::write_buffer::WriteBuffer;
 use crate::{names, partition_metadata, removals};
@@ -98,6 +99,8 @@ pub struct Log {
     pub(super) start_question: (LeaderEpoch, bool),
     /// The content of [`names::REMOVALS`], if the log has that file.
     pub(super) stored_removals: Option<removals::Stored>,
+    /// The content of [`names::START_REASONS`]; zeros if the log has no such file.
+    pub(super) stored_start_reasons: StartReasons,
     /// See [`Log::first_copy`].
     pub(super) first_copy: Option<(LeaderEpoch, Millis)>,
     /// Files that are renamed to `.deleted`, and not removed yet. If the process dies, the next one removes them when
@@ -185,6 +188,7 @@ impl Log {
             followed_from: 0,
             start_question: (NONE, false),
             stored_removals: None,
+            stored_start_reasons: StartReasons::default(),
             first_copy: None,
             deletions: Vec::new(),
             is_abandoned: false,
@@ -298,6 +302,10 @@ impl Log {
         self.settings = settings;
         self.apply_tier();
         self.active.jitter_ms = self.jitter();
+        if self.settings.only_compacts() {
+            // From now on, the topic's policy no longer accounts for the log's start.
+            self.store_start_reasons();
+        }
     }
 
     /// The id of the topic that the directory belongs to; none if the directory has no id.

@@ -6,6 +6,7 @@
 //! follower's start, and hands over to a replica that has the records.
 
 use vltava_log::removals::Removals;
+use vltava_log::start_reasons::StartReasons;
 use vltava_protocol::types::Offset;
 
 /// The fate of a follower's records before its leader's start.
@@ -29,7 +30,7 @@ pub(crate) enum OwnRules {
     Keep,
     /// It would keep them, and the topic is tiered: the leader's retention counts as a command there.
     KeepTiered,
-    /// The topic is only compacted, so it has neither retention nor DeleteRecords.
+    /// The topic is only compacted, so it has neither retention nor DeleteRecords at present.
     KeepAll,
 }
 
@@ -51,11 +52,33 @@ pub(crate) fn fate(
     }
     match (own_rules(), reasons) {
         (OwnRules::Delete, _) => Fate::Deleted,
+        // The leader's retention has deleted the records, perhaps under an earlier policy.
+        (_, Some(reasons)) if end <= reasons.deleted_start => Fate::Delayed,
         (OwnRules::KeepAll, _) => Fate::SetAside,
         // If the leader gives no reasons, its DeleteRecords looks like any other start.
         (_, None) => Fate::Deleted,
         (OwnRules::Keep, Some(reasons)) if end <= reasons.explained_start => Fate::Delayed,
         _ => Fate::SetAside,
+    }
+}
+
+/// Returns the reasons that a follower stores when it moves its start to its leader's `start`. If
+/// it leads next, its own followers get them. `reasons` are the leader's.
+pub(crate) fn inherited_reasons(
+    start: Offset,
+    reasons: Option<Removals>,
+    only_compacts: bool,
+) -> StartReasons {
+    let (ordered_start, deleted_start) = match reasons {
+        Some(reasons) if only_compacts => (reasons.ordered_start, reasons.deleted_start),
+        Some(reasons) => (reasons.ordered_start, reasons.explained_start),
+        None if only_compacts => (0, 0),
+        // If the leader gives no reasons, its DeleteRecords looks like any other start.
+        None => (start, start),
+    };
+    StartReasons {
+        ordered_start: ordered_start.min(start),
+        deleted_start: deleted_start.min(start),
     }
 }
 
@@ -77,10 +100,18 @@ mod tests {
 
     #[test]
     fn only_a_command_deletes_what_a_follower_would_keep() {
-        let told =
-            Some(Removals { start: 30, explained_start: 20, ordered_start: 10, compacted_to: 0 });
+        let told = Some(Removals {
+            start: 30,
+            explained_start: 20,
+            ordered_start: 10,
+            deleted_start: 15,
+            ..Removals::default()
+        });
         let table = [
             (10, told, OwnRules::KeepAll, Fate::Deleted),
+            (15, told, OwnRules::KeepAll, Fate::Delayed),
+            (15, told, OwnRules::KeepTiered, Fate::Delayed),
+            (20, told, OwnRules::KeepAll, Fate::SetAside),
             (20, told, OwnRules::Keep, Fate::Delayed),
             (20, told, OwnRules::KeepTiered, Fate::SetAside),
             (30, told, OwnRules::Keep, Fate::SetAside),

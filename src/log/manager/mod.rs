@@ -495,8 +495,8 @@ impl LogManager {
         }
 
         for entry in self.files.list(&path)? {
-            let awaits_removal =
-                entry.name.ends_with(names::DELETED) && entry.name != names::REMOVALS;
+            let awaits_removal = entry.name.ends_with(names::DELETED)
+                && !names::REMOVED_BY_KAFKA.contains(&entry.name.as_str());
             if awaits_removal {
                 return Ok(true);
             }

@@ -32,12 +32,12 @@ impl Comparer {
 
         let removals = view.removals();
         // A log that starts later than any deletion explains has lost records. `explained_start`
-        // counts every deletion that the log knows of, including retention. A topic that is only
-        // compacted has no retention, so there `ordered_start` applies, which counts only deletions
-        // by a command. This stricter rule also finds records that were already lost when Kafka or
-        // an earlier release opened the log.
+        // counts every start that the leader epochs account for. A topic that is only compacted has
+        // no retention, so there `deleted_start` applies, which counts only the deletions that a
+        // replica has seen. This stricter rule also finds records that were already lost when an
+        // earlier release opened the log.
         let explained = if replica.settings().log.only_compacts() {
-            removals.ordered_start
+            removals.deleted_start
         } else {
             removals.explained_start
         };

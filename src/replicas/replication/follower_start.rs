@@ -2,7 +2,7 @@
 
 use super::position::Task;
 use crate::partition::history::{Cut, History};
-use crate::starts::{Fate, OwnRules, adopted_start, explained_start, fate};
+use crate::starts::{Fate, OwnRules, adopted_start, explained_start, fate, inherited_reasons};
 use vltava_log::Log;
 use vltava_log::kept::Kind;
 use vltava_log::removals::Removals;
@@ -49,16 +49,11 @@ impl LeaderStart {
         self.move_to(log, start)
     }
 
-    /// Moves the log's start to `start`, and records how much of that a command has ordered.
+    /// Moves the log's start to `start`, for the same reasons as the leader's.
     fn move_to(self, log: &mut Log, start: Offset) -> Result<(), Error> {
-        // If this replica leads next, its followers must get the same reasons.
-        let ordered = match self.reasons {
-            Some(reasons) => reasons.ordered_start,
-            None if log.settings().only_compacts() => 0,
-            None => start,
-        };
-        log.delete_records(ordered.min(start))?;
-        log.advance_start(start)
+        let reasons = inherited_reasons(start, self.reasons, log.settings().only_compacts());
+        log.delete_records(reasons.ordered_start)?;
+        log.advance_start_for(start, reasons)
     }
 
     /// Empties a log whose records are all before the start.

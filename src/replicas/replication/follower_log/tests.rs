@@ -8,6 +8,7 @@ use super::*;
 use vltava_log::OpenOptions;
 use vltava_log::files::Files as _;
 use vltava_log::files::memory::MemoryFiles;
+use vltava_log::removals::Removals;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::topics::{CleanSince, PartitionRegistration};
 use vltava_protocol::types::TopicPartition;
@@ -390,4 +391,68 @@ fn a_follower_that_may_have_missed_a_tombstone_copies_the_log_anew() {
         let answer = Task::Append { after, records: pair(10), leader };
         assert_eq!(carry_out(&mut log, answer, 4, a_week).unwrap().end, end, "{complete_from:?}");
     }
+}
+
+/// A log with the offsets 0 to 5 in three segments, which are all committed.
+fn three_pairs(files: &MemoryFiles) -> Log {
+    let mut log = open(files);
+    for offset in [0, 2, 4] {
+        log.append_as_follower(&pair(offset), 4, 0).unwrap();
+    }
+    log.set_high_watermark(6);
+    log
+}
+
+/// Opens the log in `files` again, as that of a topic which is only compacted.
+fn reopen_compacted(files: &MemoryFiles) -> Log {
+    let settings = LogSettings { compact: true, delete: false, ..LogSettings::default() };
+    let name = TopicPartition::new("t", 0);
+    let options = OpenOptions { high_watermark: 6, ..OpenOptions::default() };
+    Log::open(Arc::new(files.clone()), Path::new("/t-0"), name, Arc::new(settings), &options)
+        .unwrap()
+}
+
+/// Gives `log` an answer without records from the leader whose log is `leading`.
+fn hear_from(log: &mut Log, leading: &Log) -> Position {
+    let removals = Removals::decode(&leading.view().removals().encode());
+    let start = leading.log_start_offset();
+    let leader = LeaderOffsets { start, high_watermark: 6, removals, complete_from: None };
+    let answer = Task::Append { after: position(log), records: Bytes::new(), leader };
+    carry_out(log, answer, 4, 0).unwrap()
+}
+
+#[test]
+fn the_reason_for_a_start_outlasts_a_restart_and_a_change_of_the_policy() {
+    type Deletion = fn(&mut Log, &MemoryFiles);
+    let by_command: Deletion = |log, _| assert_eq!(log.delete_records(4).unwrap(), 4);
+    let by_retention: Deletion = |log, _| log.advance_start(4).unwrap();
+    let by_earlier_release: Deletion = |log, files| {
+        log.advance_start(4).unwrap();
+        files.remove(Path::new("/t-0/start.deleted")).unwrap();
+    };
+    for (delete, folders) in [
+        (by_command, vec![]),
+        (by_retention, vec!["tail.0"]),
+        (by_earlier_release, vec!["aside.0"]),
+    ] {
+        let leader_files = MemoryFiles::new();
+        let mut leading = three_pairs(&leader_files);
+        delete(&mut leading, &leader_files);
+        leading.drop_deleted(0).unwrap();
+        drop(leading);
+        let leading = reopen_compacted(&leader_files);
+
+        let files = MemoryFiles::new();
+        drop(three_pairs(&files));
+        let mut log = reopen_compacted(&files);
+        assert_eq!(hear_from(&mut log, &leading).start, 4);
+        assert_eq!(kept(&files).0, folders);
+        assert_eq!(log.view().removals(), leading.view().removals(), "it may lead next");
+    }
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_vouches_only_for_commands() {
+    let sent = [30_i64, 20, 10, 0].map(i64::to_be_bytes).concat();
+    assert_eq!(Removals::decode(&sent).map(|removals| removals.deleted_start), Some(10));
 }

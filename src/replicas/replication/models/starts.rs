@@ -137,7 +137,14 @@ impl World {
             LeaderReport::Nothing => return None,
             LeaderReport::AllIsOrdered => (leader.start, leader.start),
         };
-        Some(Removals { start: leader.start, explained_start, ordered_start, compacted_to: 0 })
+        Some(Removals {
+            start: leader.start,
+            explained_start,
+            ordered_start,
+            // No log of the model comes from an earlier release, so every deletion was seen.
+            deleted_start: explained_start,
+            ..Removals::default()
+        })
     }
 
     /// Returns what the topic's settings would do with the records of `follower` before `end`.
@@ -243,7 +250,7 @@ impl World {
     fn restart(&mut self, index: usize) {
         self.faults_left -= 1;
         let replica = &mut self.replicas[index];
-        // The ordered start is kept only in memory.
+        // The ordered start is not synced, so a power failure may lose it.
         replica.ordered_start = 0;
         replica.is_out_of_sync = !replica.is_leader;
         if replica.is_leader {
