@@ -39,31 +39,35 @@ pub struct Removals {
     /// A replica has seen retention or a command delete the records before this offset. Unlike
     /// `explained_start`, it holds whatever the topic's cleanup policy is now.
     pub deleted_start: Offset,
+    /// The size of the log. It is told only to a follower that may copy the whole log.
+    pub bytes: Option<u64>,
 }
 
 impl Removals {
     /// The content of the tagged field.
     pub fn encode(self) -> Vec<u8> {
-        let offsets = [
+        let numbers = [
             self.start,
             self.explained_start,
             self.ordered_start,
             self.compacted_to,
             self.deleted_start,
+            self.bytes.map_or(-1, u64::cast_signed),
         ];
-        offsets.map(Offset::to_be_bytes).concat()
+        numbers.map(i64::to_be_bytes).concat()
     }
 
-    /// Reads the tagged field. Release 0.4.0 sends only the first four offsets, and a later release
+    /// Reads the tagged field. Release 0.4.0 sends only the first four numbers, and a later release
     /// may append more.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut offsets = bytes.as_chunks().0.iter().copied().map(Offset::from_be_bytes);
-        let start = offsets.next()?;
-        let explained_start = offsets.next()?;
-        let ordered_start = offsets.next()?;
-        let compacted_to = offsets.next()?;
-        let deleted_start = offsets.next().unwrap_or(ordered_start);
-        Some(Self { start, explained_start, ordered_start, compacted_to, deleted_start })
+    pub fn decode(field: &[u8]) -> Option<Self> {
+        let mut numbers = field.as_chunks().0.iter().copied().map(i64::from_be_bytes);
+        let start = numbers.next()?;
+        let explained_start = numbers.next()?;
+        let ordered_start = numbers.next()?;
+        let compacted_to = numbers.next()?;
+        let deleted_start = numbers.next().unwrap_or(ordered_start);
+        let bytes = numbers.next().and_then(|bytes| u64::try_from(bytes).ok());
+        Some(Self { start, explained_start, ordered_start, compacted_to, deleted_start, bytes })
     }
 }
 
@@ -157,6 +161,7 @@ impl PartitionView {
             ordered_start: reasons.ordered_start,
             compacted_to: self.compacted_to(),
             deleted_start: reasons.deleted_start.min(explained_start),
+            bytes: None,
         }
     }
 }

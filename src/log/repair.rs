@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::cleaner::{Output, remove_leftovers};
 use crate::encryption::is_encrypted;
 use crate::epochs::Epochs;
+use crate::room::check_room_for_copy;
 use crate::scan::Scanner;
 use crate::segment::Segment;
 use crate::{Log, names};
@@ -394,6 +395,8 @@ impl Log {
         let Some([old, next]) = with_next else { return Ok(None) };
 
         remove_leftovers(&self.place)?;
+        // The old segment stays until the new one is complete.
+        check_room_for_copy(&*self.place.files, &self.dir(), old.size())?;
         let interval = u64::from(self.settings.index_interval_bytes);
         let master = self.place.master_for_copies(&self.settings)?;
         let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;

@@ -6,19 +6,22 @@
 //! partitions' record files may not grow, or they would use that space up at once. It stops being full when the reserve
 //! fits again.
 //!
+//! A repair that copies a whole log first claims its room here, so that it never fills the disk.
+//!
 //! The `.reserve` file holds no data. Kafka ignores it, and it may be deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use crate::files::{File, Files};
 use crate::names;
+use crate::view::PartitionView;
 use vltava_protocol::error::is_disk_full;
-use vltava_protocol::types::{METADATA_TOPIC, REMOTE_LOG_TOPIC};
+use vltava_protocol::types::{METADATA_TOPIC, Offset, REMOTE_LOG_TOPIC};
 
 /// The name of the file that holds the reserve.
 const RESERVE: &str = ".reserve";
@@ -29,6 +32,11 @@ const DISK_SHARE: u64 = 32;
 /// The number of checks that skip taking the reserve after the disk has refused space that it shows as free, as under a
 /// quota.
 const SKIPS: u32 = 15;
+/// The part of a disk, in percent, that is left to new records. Neither copies for a repair nor
+/// deleted records that are kept for a while may take it.
+pub const FREE_PERCENT_MIN: u64 = 15;
+/// Copies that together take at most the free space divided by this are allowed on any disk.
+const NEGLIGIBLE_SHARE: u64 = 1_000;
 
 /// The free-space state of a log directory. Without [`Room::keep_reserve`] the directory never counts as full.
 #[derive(Debug)]
@@ -37,6 +45,35 @@ pub struct Room {
     files: Arc<dyn Files>,
     is_full: AtomicBool,
     reserve: Mutex<Reserve>,
+    /// The room that is promised to unfinished copies; at most one claim for each log.
+    claims: Mutex<Vec<Claim>>,
+}
+
+/// The room that is promised to a log which is emptied, and copied anew from its leader.
+#[derive(Debug)]
+struct Claim {
+    log: Weak<PartitionView>,
+    /// The log's start before it was emptied. The copy starts earlier.
+    old_start: Offset,
+    /// The offset at which the copy is finished.
+    end: Offset,
+    /// The expected size of the finished copy.
+    bytes: u64,
+}
+
+impl Claim {
+    /// The bytes that the copy has yet to write.
+    fn unwritten_bytes(&self) -> u64 {
+        let Some(log) = self.log.upgrade() else { return 0 };
+        let has_begun = log.missing_start().is_none_or(|missing| missing.end != self.old_start);
+        if !has_begun {
+            self.bytes
+        } else if log.log_end_offset() < self.end {
+            self.bytes.saturating_sub(log.size())
+        } else {
+            0
+        }
+    }
 }
 
 /// The disk space that a directory holds back, and what decides when it fits again.
@@ -69,6 +106,16 @@ pub(super) fn holds_records(path: &Path) -> bool {
         && !dir_name.is_some_and(is_metadata_dir)
 }
 
+/// Fails as a full disk does if a copy of `size` bytes does not fit well into the directory `dir`.
+/// A copy that failed half way would fill the disk for all other partitions.
+pub(crate) fn check_room_for_copy(files: &dyn Files, dir: &Path, size: u64) -> io::Result<()> {
+    if files.volume(dir).is_some_and(|volume| volume.free < size + size / 4) {
+        let text = format!("the disk has no room for {size} bytes");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+    }
+    Ok(())
+}
+
 fn file_name(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()
 }
@@ -82,7 +129,13 @@ fn is_metadata_dir(name: &str) -> bool {
 
 impl Room {
     pub(super) fn new(dir: PathBuf, files: Arc<dyn Files>) -> Self {
-        Self { dir, files, is_full: AtomicBool::new(false), reserve: Mutex::default() }
+        Self {
+            dir,
+            files,
+            is_full: AtomicBool::new(false),
+            reserve: Mutex::default(),
+            claims: Mutex::default(),
+        }
     }
 
     /// Allocates the reserve file, if the disk's size is known. The directory counts as full if it does not fit.
@@ -158,6 +211,27 @@ impl Room {
         self.is_full()
     }
 
+    /// Claims room for copying `log` anew, with `bytes` up to the offset `end`. Returns `false` if
+    /// this copy and the unfinished ones would leave less than [`FREE_PERCENT_MIN`] of the disk
+    /// free. Waits for the disk.
+    ///
+    /// The log's present files do not count as free, because they are kept for a while.
+    pub fn claim_for_copy(&self, log: &Arc<PartitionView>, bytes: u64, end: Offset) -> bool {
+        let mut claims = self.claims.lock();
+        let Some(volume) = self.files.volume(&self.dir) else { return true };
+        let claimant = Arc::downgrade(log);
+        claims.retain(|claim| !claim.log.ptr_eq(&claimant) && claim.unwritten_bytes() > 0);
+
+        let needed = claims.iter().map(Claim::unwritten_bytes).fold(bytes, u64::saturating_add);
+        let spare = volume.free.saturating_sub(volume.total / 100 * FREE_PERCENT_MIN);
+        if needed > spare.max(volume.free / NEGLIGIBLE_SHARE) {
+            return false;
+        }
+
+        claims.push(Claim { log: claimant, old_start: log.log_start_offset(), end, bytes });
+        true
+    }
+
     fn free(&self) -> Option<u64> {
         self.files.volume(&self.dir).map(|volume| volume.free)
     }
@@ -207,6 +281,7 @@ mod tests {
     use crate::cache::Limits;
     use crate::files::memory::MemoryFiles;
     use crate::manager::LogManager;
+    use vltava_protocol::types::TopicPartition;
 
     const CAPACITY: u64 = 32_000;
 
@@ -248,6 +323,21 @@ mod tests {
         assert!(!holds("__remote_log_metadata-17"));
         assert!(holds("__remote_log_metadata-17.0123-future"));
         assert!(holds("__remote_log_metadata-old-0"));
+    }
+
+    #[test]
+    fn copies_share_the_room_that_new_records_do_not_need() {
+        let memory = MemoryFiles::new();
+        memory.set_capacity(Some(CAPACITY));
+        let logs = start(&memory);
+        let room = logs.dirs()[0].room();
+        let [first, second] = [0, 1].map(|at| PartitionView::new(TopicPartition::new("t", at)));
+        assert!(!room.claim_for_copy(&first, 28_000, 9), "it fits, but leaves too little");
+        assert!(room.claim_for_copy(&first, 20_000, 9));
+        assert!(room.claim_for_copy(&first, 20_000, 9), "a second attempt replaces the first");
+        assert!(!room.claim_for_copy(&second, 20_000, 9));
+        drop(first);
+        assert!(room.claim_for_copy(&second, 20_000, 9));
     }
 
     #[test]

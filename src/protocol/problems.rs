@@ -77,6 +77,8 @@ pub enum Code {
     ObjectStore,
     /// Records that may have been acknowledged were cut from a log, and are kept beside it.
     RecordsSetAside,
+    /// Logs lack their oldest records, and neither retention nor a command has deleted them.
+    RecordsMissing,
     /// The journal could not be replayed completely.
     JournalIncomplete,
     /// A note or an entry of the metadata is damaged, or was written by a later release.
@@ -173,6 +175,7 @@ impl Code {
         Self::CoordinatorFailed,
         Self::ObjectStore,
         Self::RecordsSetAside,
+        Self::RecordsMissing,
         Self::JournalIncomplete,
         Self::Unreadable,
         Self::ReplicasDiffer,
@@ -231,6 +234,7 @@ impl Code {
                 Severity::Degraded
             }
             Self::RecordsSetAside
+            | Self::RecordsMissing
             | Self::JournalIncomplete
             | Self::Unreadable
             | Self::ReplicasDiffer

@@ -2,8 +2,8 @@
 //!
 //! A log start offset needs a reason: retention, a command, or remote storage. A log that opens
 //! without a reason for its start has lost its oldest records ([`vltava_log::removals`]). As a
-//! follower it copies the log anew before it joins the in-sync set. As a leader it moves no
-//! follower's start, and hands over to a replica that has the records.
+//! follower it copies the log anew before it joins the in-sync set, if its disk has the room. As a
+//! leader it moves no follower's start, and hands over to a replica that has the records.
 
 use vltava_log::removals::Removals;
 use vltava_log::start_reasons::StartReasons;

@@ -137,13 +137,13 @@ def test_a_certificate_that_came_before_its_authority_is_taken_after_it(tmp_path
         until("a stop is safe", lambda: run(nodes, "drain 1 --dry-run")[0] == 0)
 
 
-def start_on_small_disk(node: Member) -> Path:
+def start_on_small_disk(node: Member, size: str = "100m") -> Path:
     """Returns the path by which this process reaches the disk."""
     disk = node.directory / "disk"
     disk.mkdir()
     node.settings["log.dirs"] = disk / "data"
     node.configure()
-    script = f'mount -t tmpfs -o size=100m none {disk} && cp -a {node.data} {disk} && exec "$0" server {node.file}'
+    script = f'mount -t tmpfs -o size={size} none {disk} && cp -a {node.data} {disk} && exec "$0" server {node.file}'
     node.spawn(["unshare", "--map-root-user", "--mount", "sh", "-c", script, binary()], node.file + ".log")
     return Path(f"/proc/{node.process.pid}/root{disk}")
 
@@ -163,6 +163,36 @@ def test_a_disk_is_named_before_it_is_full_and_logged_without_a_question(tmp_pat
         (disk / "most").unlink()
         until("both have ended", lambda: node.log().count("node 2 no longer reports") == 2)
         assert node.log().count("is running out of room: ") == 1
+
+
+def test_a_disk_that_was_freed_by_hand_is_not_filled_again(tmp_path: Path) -> None:
+    with running(Nodes(tmp_path, one_controller(2), {}).format()) as nodes:
+        assert (
+            run(nodes, "topics --create --topic clicks --replica-assignment 1:2 --config segment.bytes=1048576")[0] == 0
+        )
+        producer = Producer({"bootstrap.servers": nodes.address})
+        for _ in range(12):
+            producer.produce("clicks", bytes(900_000))
+        assert producer.flush(60) == 0
+        node = nodes.servers[2]
+        node.stop()
+        for offset in range(8):
+            for file in node.data.glob(f"clicks-0/{offset:020}.*"):
+                file.unlink()
+        (node.data / ".reserve").unlink(missing_ok=True)
+
+        start_on_small_disk(node, "10m")
+        until_logged(node, "following without the oldest records")
+        until("it is in sync", lambda: "Isr: 1,2" in run(nodes, "topics --describe --topic clicks")[1])
+        until_raised(nodes, "records-missing", 2)
+        assert "clicks-0 before offset 8" in run(nodes, "cluster status")[1]
+
+        (plan := tmp_path / "start.json").write_text(
+            '{"partitions": [{"topic": "clicks", "partition": 0, "offset": 8}]}'
+        )
+        assert run(nodes, f"delete-records --offset-json-file {plan}")[0] == 0
+        until("the condition ends", lambda: run(nodes, "cluster status")[0] == 0)
+        assert "has no room" not in node.log()
 
 
 def test_a_group_near_retention_is_named_to_those_who_may_describe_it(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{Kind, folder};
 use crate::files::{File, Files, read_exact_at};
+use crate::room::check_room_for_copy;
 use crate::segment::Segment;
 use crate::{Log, names};
 use vltava_protocol::error::Error;
@@ -53,11 +54,7 @@ impl Piece {
         }
 
         let size = self.bytes.end - self.bytes.start;
-        // Check free space before copying: a failed copy would fill the disk for all other partitions.
-        if files.volume(folder).is_some_and(|volume| volume.free < size + size / 4) {
-            let text = format!("the disk has no room for {size} bytes");
-            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
-        }
+        check_room_for_copy(files, folder, size)?;
 
         let from = self.segment.file()?;
         let to = files.create(&path)?;

@@ -36,6 +36,15 @@ fn only_the_damaged_batch_comes_from_the_copy() {
 }
 
 #[test]
+fn a_repair_does_not_begin_on_a_disk_that_its_copy_would_fill() {
+    let (files, mut log, sound) = damaged();
+    files.set_capacity(Some(files.used() + sound.len() as u64 - 1));
+    assert!(log.repair([0], 0, NOW).is_err_and(|error| error.is_disk_full()));
+    files.set_capacity(None);
+    assert!(log.repair([0], 0, NOW).unwrap());
+}
+
+#[test]
 fn a_truncation_in_the_meantime_leaves_the_old_segment_and_no_other_file() {
     let (files, mut log, sound) = damaged();
     let mut repairing = log.begin_repair(2).unwrap().unwrap();

@@ -14,13 +14,12 @@ use parking_lot::Mutex;
 use super::manager_actor::ManagerSpec;
 use super::undo::settle;
 use vltava_log::kept::{Bounds, Kept, Kind, Share};
+use vltava_log::room::FREE_PERCENT_MIN;
 use vltava_metadata::{Image, undo, unreadable};
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::Millis;
 use vltava_runtime::task;
 
-/// A disk with less free space than this, in percent, is nearly full.
-const FREE_MIN: u64 = 15;
 /// The longest time between two searches for folders with deleted records.
 const SEARCH_MS: Millis = 60_000;
 
@@ -238,7 +237,7 @@ impl Review {
         let deletions = table.deletions();
         let volume = logs.files().volume(logs.dirs()[log_dir].path());
         let lacking = volume
-            .map(|volume| (volume.total / 100 * FREE_MIN).saturating_sub(volume.free))
+            .map(|volume| (volume.total / 100 * FREE_PERCENT_MIN).saturating_sub(volume.free))
             .filter(|bytes| *bytes > 0);
         let is_short = !deletions.is_paused() && lacking.is_some();
         let is_full = logs.is_full(log_dir);

@@ -580,6 +580,10 @@ fn carry_out(
     leader_epoch: LeaderEpoch,
     now: Millis,
 ) -> Result<Position, Error> {
+    let room = logs.dirs()[replica.log_dir()].room();
+    let history = replica.history();
+    let task = follower_log::unless_too_large(log, task, room, history, now);
+
     let truncations_before = log.truncations();
     let was_repairing = log.repair_offset().is_some();
     let is_truncation = task.truncates() && !was_repairing;
@@ -589,7 +593,7 @@ fn carry_out(
     let repeats_checkpoint_update = matches!(task, Task::Locate);
     let start_before = log.log_start_offset();
 
-    let done = match follower_log::carry_out(log, task, leader_epoch, replica.history(), now) {
+    let done = match follower_log::carry_out(log, task, leader_epoch, history, now) {
         // A damaged batch prevents the truncation. Truncate further back, or, if this replica may
         // still be elected, have it leave the in-sync set first.
         Err(error @ Error::Corrupt(_)) if is_truncation => {

@@ -18,6 +18,7 @@ use crate::tombstones::{Gap, end_of_gaps};
 use vltava_log::Log;
 use vltava_log::abandoned::is_same_batch;
 use vltava_log::epochs::Epochs;
+use vltava_log::room::Room;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
 use vltava_protocol::wire::records::{BatchHeader, split};
@@ -102,7 +103,7 @@ pub(crate) fn carry_out(
 
     // The log has asked for its missing oldest records, and this is the answer. If the leader has
     // any of them, `settle` empties the log, so that it is copied anew.
-    if log.asked_start().is_some() && matches!(task, Task::Append { .. } | Task::Realign(_)) {
+    if answers_for_start(log, &task) {
         start.settle(log)?;
         return Ok(position(log));
     }
@@ -163,6 +164,24 @@ fn replicate(
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
+}
+
+/// Whether `task` is the leader's answer to a log that has asked for its missing oldest records.
+fn answers_for_start(log: &Log, task: &Task) -> bool {
+    log.asked_start().is_some() && matches!(task, Task::Append { .. } | Task::Realign(_))
+}
+
+/// Returns `task`, unless it would begin a copy of the whole log for which `room` is too small.
+/// The log then stays as it is, and only reports its position.
+pub(super) fn unless_too_large(
+    log: &mut Log,
+    task: Task,
+    room: &Room,
+    history: History,
+    now: Millis,
+) -> Task {
+    let start = LeaderStart::from_task(&task, history, now);
+    if answers_for_start(log, &task) && !start.claim_room(log, room) { Task::Locate } else { task }
 }
 
 /// Appends the leader's `records` at the position `before`, and adopts the leader's offsets.

@@ -6,6 +6,7 @@ use crate::starts::{Fate, OwnRules, adopted_start, explained_start, fate, inheri
 use vltava_log::Log;
 use vltava_log::kept::Kind;
 use vltava_log::removals::Removals;
+use vltava_log::room::Room;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, Offset};
 
@@ -67,7 +68,7 @@ impl LeaderStart {
     /// for its start.
     pub(super) fn settle(self, log: &mut Log) -> Result<(), Error> {
         let removals = log.view().removals();
-        if (0..removals.start).contains(&self.offset) && !self.history.is_complete {
+        if self.can_restore(log) {
             tracing::warn!(partition = %log.topic_partition(), from = self.offset, start = removals.start,
                 "the leader has the records that are missing before the start: copying the log anew");
             self.begin_anew(log, Cut::Whole(Kind::Tail))?;
@@ -81,6 +82,43 @@ impl LeaderStart {
         }
         log.stop_asking_for_start();
         Ok(())
+    }
+
+    /// Whether the leader has records from before the log's start, and the replica may empty its
+    /// log to copy them.
+    fn can_restore(self, log: &Log) -> bool {
+        (0..log.log_start_offset()).contains(&self.offset) && !self.history.is_complete
+    }
+
+    /// Claims the room for the copy that [`LeaderStart::settle`] would begin. If the copy does not
+    /// fit, the log stops asking for its missing records, and the result is `false`.
+    ///
+    /// The replica then follows with its shorter log. Its oldest files may have been removed to
+    /// free the disk, and to copy them back would stop all partitions there again.
+    pub(super) fn claim_room(self, log: &mut Log, room: &Room) -> bool {
+        if !self.can_restore(log) {
+            return true;
+        }
+        let bytes = self.leader_bytes(log);
+        if room.claim_for_copy(log.view(), bytes, self.end) {
+            return true;
+        }
+
+        tracing::warn!(partition = %log.topic_partition(), from = self.offset, start = log.log_start_offset(), bytes,
+            "the disk has too little room to copy the leader's log: following without the oldest records, see docs/recovery.md");
+        log.stop_asking_for_start();
+        false
+    }
+
+    /// The size of the leader's log. Kafka and earlier releases do not tell it, so it is then
+    /// estimated from the size of the records in `log`.
+    fn leader_bytes(self, log: &Log) -> u64 {
+        if let Some(bytes) = self.reasons.and_then(|reasons| reasons.bytes) {
+            return bytes;
+        }
+        let own_offsets = log.log_end_offset().abs_diff(log.log_start_offset());
+        let bytes_per_offset = log.size().div_ceil(own_offsets.max(1));
+        bytes_per_offset.saturating_mul(self.end.abs_diff(self.offset))
     }
 
     /// Makes the log an empty one that begins at the start, for the same reasons as the leader's.

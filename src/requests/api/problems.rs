@@ -87,6 +87,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     );
     problems.extend(master_key_problems(context));
     problems.extend(losses(context));
+    problems.extend(missing_records_problem(context));
     problems.extend(unreadable_problem(context));
 
     // Readers of masked fields get no records while a record's schema is missing.
@@ -147,6 +148,28 @@ fn losses(context: &Context) -> Vec<Problem> {
         )));
     }
     problems
+}
+
+/// The problem that logs lack their oldest records, if any do. It names each log with its start,
+/// which is the offset for the command that accepts the loss.
+fn missing_records_problem(context: &Context) -> Option<Problem> {
+    let mut logs = Vec::new();
+    for replica in context.partitions.all() {
+        if let Some(missing) = replica.shared_view().missing_start() {
+            logs.push(format!("{} before offset {}", replica.name, missing.end));
+        }
+    }
+    if logs.is_empty() {
+        return None;
+    }
+
+    Some(Code::RecordsMissing.problem(format!(
+        "the oldest records of {} logs are missing (docs/recovery.md): {}. To give them up, run \
+         `vltava delete-records` with that offset. To copy them from another replica, make room on \
+         the disk and restart this broker",
+        logs.len(),
+        list_names(logs)
+    )))
 }
 
 /// The problem that notes for undo or entries of the metadata cannot be read, if there are any.

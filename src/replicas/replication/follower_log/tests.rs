@@ -8,6 +8,7 @@ use super::*;
 use vltava_log::OpenOptions;
 use vltava_log::files::Files as _;
 use vltava_log::files::memory::MemoryFiles;
+use vltava_log::manager::LogManager;
 use vltava_log::removals::Removals;
 use vltava_log::settings::LogSettings;
 use vltava_metadata::topics::{CleanSince, PartitionRegistration};
@@ -455,4 +456,44 @@ fn the_reason_for_a_start_outlasts_a_restart_and_a_change_of_the_policy() {
 fn a_leader_of_an_earlier_release_vouches_only_for_commands() {
     let sent = [30_i64, 20, 10, 0].map(i64::to_be_bytes).concat();
     assert_eq!(Removals::decode(&sent).map(|removals| removals.deleted_start), Some(10));
+}
+
+/// A log with the offsets 4 and 5, whose earlier segments were removed by hand.
+fn without_oldest(files: &MemoryFiles) -> Log {
+    drop(three_pairs(files));
+    for offset in [0, 2] {
+        files.remove(Path::new(&format!("/t-0/{offset:020}.log"))).unwrap();
+    }
+    let log = open(files);
+    assert_eq!(log.view().missing_start(), Some(0..4));
+    log
+}
+
+#[test]
+fn missing_records_are_copied_only_if_the_disk_has_room_to_spare() {
+    // Without a size from the leader, the follower goes by its own records of 90 bytes each.
+    for (bytes, end, start) in
+        [(Some(1_000), 6, 0), (Some(90_000), 6, 4), (None, 6, 0), (None, 1_000, 4)]
+    {
+        let files = MemoryFiles::new();
+        files.set_capacity(Some(100_000));
+        let logs = LogManager::open(Arc::new(files.clone()), &["/data".into()], Default::default());
+        let mut log = without_oldest(&files);
+        let asking = carry_out(&mut log, Task::Locate, 5, 0).unwrap();
+        assert_eq!(asking.end, 0);
+
+        let removals = Some(Removals { bytes, ..Removals::default() });
+        let leader = LeaderOffsets { start: 0, high_watermark: end, removals, complete_from: None };
+        let answer = Task::Append { after: asking, records: pair(0), leader };
+        let task = unless_too_large(
+            &mut log,
+            answer,
+            logs.unwrap().dirs()[0].room(),
+            History::default(),
+            0,
+        );
+        let done = carry_out(&mut log, task, 5, 0).unwrap();
+        assert_eq!((done.start, done.is_doubtful), (start, false), "{bytes:?} up to {end}");
+        assert_eq!(log.view().missing_start().is_some(), start > 0);
+    }
 }

@@ -184,13 +184,20 @@ impl Follower {
 }
 
 /// Adds the reasons for the start of the leader's log to a follower's response, if the follower's
-/// log starts earlier or the leader's lacks records before its start.
+/// log starts earlier or either log lacks records before its start.
 pub(super) fn explain_start(replica: &Replica, wanted: &Wanted, read: &mut Read) {
     let view = replica.shared_view();
-    if wanted.log_start_offset < read.data.log_start_offset || view.missing_start().is_some() {
+    let starts_earlier = wanted.log_start_offset < read.data.log_start_offset;
+    let asks_for_missing = wanted.fetch_offset < wanted.log_start_offset;
+    if starts_earlier || asks_for_missing || view.missing_start().is_some() {
         let removals = read
             .removals
             .get_or_insert_with(|| Box::new(Removals { compacted_to: 0, ..view.removals() }));
+        if asks_for_missing {
+            // The follower would copy the whole log, and first checks that its disk has the room.
+            removals.bytes = Some(view.size());
+        }
+
         // Kafka and earlier releases would delete up to any start, so report only as much as has a
         // reason.
         let safe_start = removals.explained_start.max(wanted.log_start_offset);

@@ -160,7 +160,8 @@ fn removals(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> Optio
         return None;
     }
     let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
-    Some(call.context.partitions.get(&id)?.open_view()?.removals())
+    let view = call.context.partitions.get(&id)?.open_view()?;
+    Some(Removals { bytes: Some(view.size()), ..view.removals() })
 }
 
 /// Whether the answer may wait for remote storage.
