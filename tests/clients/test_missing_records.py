@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 
-from drills.undo_drill import running
+from drills.undo_drill import commit, running
 from support.node import until
 from support.replicas import COMPACTED, HASTY, compare, put, restart, status, stored, transact, transactional
 from support.tiered_cluster import BEGIN, BROKER, EARLIEST, LATEST, Cluster, Topic, value, values
@@ -74,13 +74,50 @@ def test_a_loss_from_before_the_upgrade_is_reported_and_followers_set_their_reco
     topic = with_distinct_keys(nodes)
     nodes.servers[3].stop()
     remove_segments(nodes, topic, 3)
-    # Kafka and earlier releases move the first epoch to the first segment when they open the log.
+    # Earlier releases move the first epoch to the first segment when they open the log.
     nodes.segments(topic, 3)[0].with_name("leader-epoch-checkpoint").write_text("0\n1\n0 200\n")
     restart(nodes, topic, 3)
     until("it is found", lambda: "0 to 199 differ between broker 3 and broker 2" in compare(nodes, topic)[1])
     topic.move([3, 2])
     until("the records are set aside", lambda: "are set aside" in status(nodes))
     assert all(value(number) in kept(nodes, topic, 2, "aside") for number in range(200))
+
+
+def test_one_command_accepts_the_loss_of_a_compacted_topic_on_all_replicas(nodes: Cluster) -> None:
+    topic = with_distinct_keys(nodes)
+    for broker in 3, 2:
+        nodes.servers[broker].stop()
+        remove_segments(nodes, topic, broker)
+    nodes.servers[2].start()
+    restart(nodes, topic, 3)
+    until("both brokers report it", lambda: status(nodes).count(f"{topic.name}-0 before offset 200") == 2)
+
+    with pytest.raises(AssertionError, match="'error_code': 44"):
+        topic.delete_records(300)
+    for _ in range(2):
+        topic.delete_records(200)
+    until("the condition ends", lambda: ": well" in status(nodes))
+    assert topic.read() == values(200, 400)
+
+
+def test_the_loss_of_an_internal_topic_can_be_accepted(tmp_path: Path) -> None:
+    with running(tmp_path, 1, **{"offsets.topic.num.partitions": 1, "log.cleaner.enable": "false"}) as nodes:
+        topic, offsets = nodes.create([1], settings={}), Topic(nodes, "__consumer_offsets")
+        commit(topic, "group", 0)
+        offsets.alter({"segment.ms": 1})
+        until("a second segment begins", lambda: commit(topic, "group", 0) or len(nodes.segments(offsets, 1)) > 1)
+        nodes.servers[1].stop()
+        first, second, *_ = nodes.segments(offsets, 1)
+        for file in first.parent.glob(f"{first.stem}.*"):
+            file.unlink()
+        nodes.start()
+        start = int(second.stem)
+        until("it is reported", lambda: f"__consumer_offsets-0 before offset {start}" in status(nodes))
+
+        with pytest.raises(AssertionError, match="'error_code': 17"):
+            offsets.delete_records(start + 1)
+        offsets.delete_records(start)
+        until("the condition ends", lambda: ": well" in status(nodes))
 
 
 def test_followers_keep_what_only_the_leaders_retention_deletes_but_obey_a_command(nodes: Cluster) -> None:

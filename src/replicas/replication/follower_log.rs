@@ -53,6 +53,7 @@ pub(crate) fn position(log: &Log) -> Position {
         epoch: last_epoch(log, end),
         high_watermark: log.view().high_watermark(),
         is_doubtful: log.gap().is_some() || log.repair_offset().is_some() || unconfirmed.is_some(),
+        missing_from: log.view().missing_start().map(|missing| missing.start),
     }
 }
 

@@ -35,6 +35,7 @@ impl LeaderStart {
 
     /// Adopts the start as far as it has a reason, unless it is above the high watermark here.
     pub(super) fn adopt(self, log: &mut Log) -> Result<(), Error> {
+        self.adopt_reason(log)?;
         let start = adopted_start(self.offset, self.reasons);
         if start <= log.log_start_offset() || start > log.view().high_watermark() {
             return Ok(());
@@ -48,6 +49,21 @@ impl LeaderStart {
             }
         }
         self.move_to(log, start)
+    }
+
+    /// Stops counting records as missing as far as the leader has deleted them on purpose.
+    fn adopt_reason(self, log: &mut Log) -> Result<(), Error> {
+        let Some(missing) = log.view().missing_start() else { return Ok(()) };
+        let explained = explained_start(missing.end, missing.start, self.offset, self.reasons);
+        if explained == missing.start {
+            return Ok(());
+        }
+
+        log.advance_start_for(
+            explained,
+            inherited_reasons(explained, self.reasons, log.settings().only_compacts()),
+        )?;
+        log.explain_start(explained)
     }
 
     /// Moves the log's start to `start`, for the same reasons as the leader's.
@@ -73,12 +89,7 @@ impl LeaderStart {
                 "the leader has the records that are missing before the start: copying the log anew");
             self.begin_anew(log, Cut::Whole(Kind::Tail))?;
         } else {
-            log.explain_start(explained_start(
-                removals.start,
-                removals.explained_start,
-                self.offset,
-                self.reasons,
-            ))?;
+            self.adopt_reason(log)?;
         }
         log.stop_asking_for_start();
         Ok(())

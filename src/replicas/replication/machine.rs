@@ -695,6 +695,7 @@ impl Partition {
 pub(super) fn adopts(position: &Position, leader: &LeaderOffsets) -> bool {
     leader.high_watermark.min(position.end) > position.high_watermark
         || (leader.start > position.start && leader.start <= position.high_watermark)
+        || position.learns_reason(leader)
 }
 
 /// Logs an error of the leader: the first of a series, unless it is usual after a change of leader; and one that

@@ -36,6 +36,8 @@ pub(super) struct Position {
     /// kept until a leader has answered: this replica may be the only one that has them, and be elected. A segment
     /// repair keeps them permanently.
     pub is_doubtful: bool,
+    /// The first of the offsets before `start` whose records are gone without a known reason.
+    pub missing_from: Option<Offset>,
 }
 
 impl Position {
@@ -48,11 +50,23 @@ impl Position {
         let is_empty = self.start == self.end && self.epoch == NONE;
         is_empty && (0..self.start).contains(&leader.start)
     }
+
+    /// Whether the leader has a reason for the absence of records that are missing in this log.
+    pub(crate) fn learns_reason(&self, leader: &LeaderOffsets) -> bool {
+        self.missing_from.is_some_and(|from| adopted_start(leader.start, leader.removals) > from)
+    }
 }
 
 impl Default for Position {
     fn default() -> Self {
-        Self { start: 0, end: 0, epoch: NONE, high_watermark: 0, is_doubtful: false }
+        Self {
+            start: 0,
+            end: 0,
+            epoch: NONE,
+            high_watermark: 0,
+            is_doubtful: false,
+            missing_from: None,
+        }
     }
 }
 
@@ -160,10 +174,10 @@ pub(super) enum Task {
 }
 
 impl Task {
-    /// Whether the task may move the log's start.
+    /// Whether the task may move the log's start, or store a reason for it.
     pub(crate) fn deletes(&self) -> bool {
         let Self::Append { after, leader, .. } = self else { return false };
-        adopted_start(leader.start, leader.removals) > after.start
+        adopted_start(leader.start, leader.removals) > after.start || after.learns_reason(leader)
     }
 
     /// Whether the task removes records at the log's end.

@@ -84,6 +84,7 @@ impl Fetcher {
                     epoch: number(&mut args, "last", -1)?,
                     high_watermark: number(&mut args, "hw", end)?,
                     is_doubtful: false,
+                    missing_from: None,
                 };
                 let newer = args.lookup_parse("newer")?.map(Failure::Outdated);
                 let failure = newer.or(code.map(Failure::Refused));

@@ -497,3 +497,19 @@ fn missing_records_are_copied_only_if_the_disk_has_room_to_spare() {
         assert_eq!(log.view().missing_start().is_some(), start > 0);
     }
 }
+
+#[test]
+fn a_follower_in_sync_learns_that_a_loss_is_accepted() {
+    let mut leading = without_oldest(&MemoryFiles::new());
+    let files = MemoryFiles::new();
+    let mut log = without_oldest(&files);
+    // The first answer ends the follower's question for its missing records.
+    for _ in 0..2 {
+        assert_eq!(hear_from(&mut log, &leading).missing_from, Some(0));
+    }
+
+    leading.delete_records(4).unwrap();
+    assert_eq!(hear_from(&mut log, &leading).missing_from, None);
+    drop(log);
+    assert_eq!(open(&files).view().missing_start(), None);
+}

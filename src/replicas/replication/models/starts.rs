@@ -226,7 +226,8 @@ impl World {
     /// adopted the leader's start as far as the leader can explain it.
     fn after_ordinary_fetch(&self, mut follower: Replica) -> Replica {
         let leader = self.leader();
-        let adopted = adopted_start(leader.start, self.leader_reasons());
+        let reasons = self.leader_reasons();
+        let adopted = adopted_start(leader.start, reasons);
 
         // A follower that has caught up joins the in-sync set.
         if follower.end == leader.end && follower.is_out_of_sync {
@@ -236,6 +237,8 @@ impl World {
                 "a replica joins without old records"
             );
         }
+        follower.explained_start =
+            explained_start(follower.start, follower.explained_start, leader.start, reasons);
         // A response has at most one record.
         follower.end = leader.end.min(follower.end + 1);
         if adopted > follower.start {

@@ -7,6 +7,9 @@
 //! OFFSET_OUT_OF_RANGE: the offset exceeds the high watermark. POLICY_VIOLATION: the topic is compacted without a
 //! deletion policy. INVALID_TOPIC_EXCEPTION: the topic is internal. REQUEST_TIMED_OUT: the leader has deleted the
 //! records, but a follower may still have them after `timeout_ms`.
+//!
+//! Unlike in Kafka, every topic accepts the offset at which its log starts already, if that is above
+//! 0. This is how an operator accepts that the oldest records are lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +95,7 @@ async fn delete_in(
         let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
         let result = if !granted {
             Err(permissions::DELETE_RECORDS.error)
-        } else if is_internal_topic(&topic.name) {
+        } else if is_internal_topic(&topic.name) && !confirms_start(call, id, wanted.offset).await {
             Err(ErrorCode::InvalidTopicException)
         } else {
             delete(call, id, wanted.offset).await
@@ -102,20 +105,29 @@ async fn delete_in(
     deleted
 }
 
+/// Whether `offset` is above 0, and is the start of this node's log of the partition. Such a request
+/// deletes nothing here, so even a topic that refuses deletions accepts it.
+async fn confirms_start(call: &Call, id: TopicIdPartition, offset: Offset) -> bool {
+    let Ok(replica) = call.context.replica(&id) else { return false };
+    offset > 0 && replica.view().await.is_ok_and(|view| view.log_start_offset() == offset)
+}
+
 /// Moves the start of a partition that this node leads to `offset`, and records that in the
 /// history.
 async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Deleted, ErrorCode> {
     let replica = call.context.replica(&id)?;
     // The request has no leader epoch to compare, hence `NONE`.
     replica.check_leader(NONE)?;
-    let config = &replica.settings().config;
     // A mirrored topic is a read-only copy of a topic in another cluster.
-    if (config.compact && !config.delete) || replica.settings().is_mirrored {
+    let refuses_deletions =
+        replica.settings().is_mirrored || replica.settings().log.only_compacts();
+    if refuses_deletions && !confirms_start(call, id, offset).await {
         return Err(ErrorCode::PolicyViolation);
     }
 
     let view = replica.view().await?;
     let start = view.log_start_offset();
+    let had_missing_records = view.missing_start().is_some();
     let high_watermark = view.high_watermark();
     // An offset of -1 means all committed records.
     let offset = if offset == -1 { high_watermark } else { offset };
@@ -135,14 +147,16 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
         deleted
     };
     // If `vltava undo` can restore the records, the deletion writes a note about them to the disk,
-    // which must not block the partition's thread.
-    let may_block = replica.settings().log.undo.is_some();
+    // which must not block the partition's thread. Nor must the sync that stores an accepted loss.
+    let may_block = replica.settings().log.undo.is_some() || had_missing_records;
     let deleted = if may_block {
         replica.with_log_blocking(delete).await?
     } else {
         replica.with_log(delete).await?
     };
     deleted.map_err(|error| error.code())?;
+    // Followers that lack the same records learn from their next fetch that the loss is accepted.
+    view.waiters().changed();
 
     // Kafka Streams empties its repartition topics all the time, which would flood the history.
     if offset > start && !replica.name.topic.ends_with("-repartition") {

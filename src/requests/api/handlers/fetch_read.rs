@@ -282,11 +282,13 @@ impl Read {
 
     /// The summary of this result that the fetch session remembers.
     pub(in crate::api) fn outcome(&self) -> Outcome {
+        // A follower must also be told when a start that had no reason gets one.
+        let explained_start = self.removals.as_ref().map(|removals| removals.explained_start);
         Outcome {
             error: self.is_urgent(),
             records_bytes: self.bytes(),
             high_watermark: self.data.high_watermark,
-            log_start_offset: self.data.log_start_offset,
+            log_start_offset: explained_start.unwrap_or(self.data.log_start_offset),
             is_known: self.remainder != Remainder::Opening,
             is_quiet: self.remainder == Remainder::Nothing,
             sent: if self.slices.is_empty() { None } else { self.sent },
