@@ -200,7 +200,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The group {{ $labels.group }} is {{ $value | humanizeDuration }} behind"
-          description: "Its consumers are down, stuck at one record, or too few."
+          description: "Its consumers are down, stuck at one record, or too few. If nobody needs the group any more, delete it."
 
       - alert: VltavaGroupLagIncomplete
         expr: max by (consumergroup) (vltava_consumergroup_lag_incomplete) > 0

@@ -8,33 +8,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::PAUSE;
 use super::machine::progress::{Progress, Reading};
 use crate::connections::to_brokers;
 use crate::parts::NodeParts;
 use vltava_groups::request::{GroupReply, GroupRequest, GroupSummary};
-use vltava_protocol::extensions::tag;
-use vltava_protocol::json::{decode, encode};
 use vltava_protocol::types::{Millis, NONE, NodeId};
-use vltava_protocol::unread::{POSITIONS_MAX, Position, Unread};
-use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+use vltava_protocol::unread::{POSITIONS_MAX, Position};
 use vltava_replicas::coordinator_runtime::peers::Peers;
-use vltava_requests::api::unread;
+use vltava_requests::api::unread::{self, UnreadAsker};
 use vltava_runtime::blocking::spawn_blocking;
 
 /// What each committed offset adds to the pause between two checks.
 const PAUSE_PER_OFFSET_MS: u64 = 5;
-/// How long a leader is not asked again after it has shown that it does not support the request.
-const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(600);
 
 /// Checks the groups again and again, and publishes the findings. Returns at once on a node that is
 /// not a broker.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     let peers = to_brokers(&parts.current, &parts.image, &parts.routes);
-    // `unsupported` remembers the brokers that cannot answer this check's request.
-    let mut leaders = Leaders { peers, unsupported: BTreeMap::new() };
+    let leaders = Leaders { peers, asker: UnreadAsker::default() };
     let mut progress = Progress::default();
     let mut offset_count: u64 = 0;
     while parts.config.is_broker() {
@@ -116,27 +110,20 @@ fn readings_by_leader(
 /// Asks the leaders of partitions about unread records.
 struct Leaders {
     peers: Peers,
-    /// The brokers that do not support the request, because they run Kafka or an earlier release,
-    /// and when that showed.
-    unsupported: BTreeMap<NodeId, Instant>,
+    asker: UnreadAsker,
 }
 
 impl Leaders {
     /// Asks `leader` what waits after each offset of `readings`, and sets their field `unread`.
     ///
     /// It stops at the first request that gets no answer.
-    async fn fill_in_unread(
-        &mut self,
-        parts: &NodeParts,
-        leader: NodeId,
-        readings: &mut [Reading],
-    ) {
+    async fn fill_in_unread(&self, parts: &NodeParts, leader: NodeId, readings: &mut [Reading]) {
         for chunk in readings.chunks_mut(POSITIONS_MAX) {
             let positions: Vec<_> = chunk.iter().map(position).collect();
             let answer = if leader == parts.config.node_id() {
                 Some(unread::answer(&parts.context, &positions).await)
             } else {
-                self.ask_other(leader, &positions).await
+                self.asker.ask(&self.peers, leader, &positions).await
             };
             let Some(answer) = answer else { return };
             for (reading, unread) in chunk.iter_mut().zip(answer) {
@@ -146,29 +133,6 @@ impl Leaders {
             // This thread also sends the broker's heartbeats.
             sleep(Duration::from_millis(1)).await;
         }
-    }
-
-    /// Asks another broker, with a tagged field of DescribeLogDirs. Returns `None` if it does not
-    /// answer, or does not know the field.
-    async fn ask_other(
-        &mut self,
-        leader: NodeId,
-        positions: &[Position],
-    ) -> Option<Vec<Option<Unread>>> {
-        self.unsupported.retain(|_, since| since.elapsed() < UNSUPPORTED_RETRY_AFTER);
-        if self.unsupported.contains_key(&leader) {
-            return None;
-        }
-
-        let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
-        request.unknown_tags.push(tag::UNREAD, encode(&positions).as_bytes());
-        let response = self.peers.ask(leader, &request).await.ok()?;
-
-        let answer = response.unknown_tags.get(tag::UNREAD).and_then(|json| decode(json).ok());
-        if answer.is_none() {
-            self.unsupported.insert(leader, Instant::now());
-        }
-        answer
     }
 }
 

@@ -3,14 +3,60 @@
 //! It reads only the headers of batches, opens no log, and never waits for remote storage. Unlike a
 //! fetch, it does not count as a use of the topic, and needs no permission for it.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
 use super::context::Context;
 use vltava_log::view::PartitionView;
-use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::json::{decode, encode};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 use vltava_protocol::unread::{POSITIONS_MAX, Position, Unread};
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
+use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::remote_read::Remote;
 
 /// The most markers and aborted batches that are skipped in search of a record.
-const SKIPPED_MAX: usize = 100;
+const SKIPPED_MAX: usize = 1_000;
+/// How long a leader is not asked again after it has shown that it does not support the request.
+const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(600);
+
+/// Asks other brokers what is unread in the partitions that they lead.
+#[derive(Default)]
+pub struct UnreadAsker {
+    /// The brokers that do not support the request, because they run Kafka or an earlier release,
+    /// and when that showed.
+    unsupported: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl UnreadAsker {
+    /// Asks `leader` for its [`answer`], with a tagged field of DescribeLogDirs. Returns `None` if
+    /// it does not answer, or does not know the field.
+    pub async fn ask(
+        &self,
+        peers: &Peers,
+        leader: NodeId,
+        positions: &[Position],
+    ) -> Option<Vec<Option<Unread>>> {
+        self.unsupported.lock().retain(|_, since| since.elapsed() < UNSUPPORTED_RETRY_AFTER);
+        if self.unsupported.lock().contains_key(&leader) {
+            return None;
+        }
+
+        let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+        request.unknown_tags.push(tag::UNREAD, encode(&positions).as_bytes());
+        let response = peers.ask(leader, &request).await.ok()?;
+
+        let answer = response.unknown_tags.get(tag::UNREAD).and_then(|json| decode(json).ok());
+        if answer.is_none() {
+            self.unsupported.lock().insert(leader, Instant::now());
+        }
+        answer
+    }
+}
 
 /// Returns what is unread after each of `positions`. An entry is `None` if this node does not lead
 /// an open log there, or cannot read it.
@@ -31,7 +77,7 @@ async fn unread_after(context: &Context, position: &Position) -> Option<Unread> 
     let replica =
         context.partitions.find(&TopicPartition::new(&position.topic, position.partition))?;
     let view = replica.open_view()?;
-    if !replica.leads() {
+    if !replica.leads() || replica.device().is_stuck() {
         return None;
     }
 
@@ -67,13 +113,17 @@ async fn unread_after(context: &Context, position: &Position) -> Option<Unread> 
 /// Completes `unread` from the first batch at or after `from` that a consumer would deliver:
 /// markers, empty batches and aborted batches are skipped. Reads the disk, and returns `None` if
 /// that fails.
-fn with_first_record(
+///
+/// If too many batches must be skipped, a record may still follow. The result then has the age of
+/// the last skipped batch, although it does not say that a record waits.
+pub fn with_first_record(
     unread: Unread,
     view: &PartitionView,
     mut from: Offset,
     now: Millis,
 ) -> Option<Unread> {
     let segments = view.segments();
+    let mut age_ms = None;
     for _ in 0..SKIPPED_MAX {
         // Find the next batch, in the segment that contains `from` or in a later one.
         let first =
@@ -81,14 +131,15 @@ fn with_first_record(
         let next_batch = segments.iter().enumerate().skip(first).find_map(|(index, segment)| {
             Some((index, segment.locate(from, segment.size()).transpose()?))
         });
-        let Some((segment_index, batch)) = next_batch else { break };
+        let Some((segment_index, batch)) = next_batch else { return Some(unread) };
         let batch = batch.ok()?;
         let header = &batch.header;
         if header.base_offset >= unread.end {
-            break;
+            return Some(unread);
         }
 
         from = header.next_offset();
+        age_ms = (header.max_timestamp >= 0).then(|| now - header.max_timestamp);
         if header.is_control() || header.records_count == 0 {
             continue;
         }
@@ -106,13 +157,12 @@ fn with_first_record(
         let size: u64 = segments.iter().skip(segment_index).map(|segment| segment.size()).sum();
         return Some(Unread {
             waits: true,
-            age_ms: (header.max_timestamp >= 0).then(|| now - header.max_timestamp),
+            age_ms,
             bytes: size.saturating_sub(batch.position),
             is_in_transaction: header.base_offset >= view.last_stable_offset(),
             ..unread
         });
     }
 
-    // There is no such batch, or too many had to be skipped.
-    Some(unread)
+    Some(Unread { age_ms, ..unread })
 }

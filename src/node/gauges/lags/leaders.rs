@@ -1,11 +1,11 @@
 //! Asks other brokers where their partitions end, and when records were written.
 //!
-//! It sends only requests that Kafka's brokers answer too, over the inter-broker listener and with its login. Each
+//! It needs only requests that Kafka's brokers answer too, over the inter-broker listener and with its login. Each
 //! leader has at most one query under way, in a task that outlives the scrape: a slow login is not restarted at every
 //! scrape, and only one scrape waits for a request that hangs.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,19 +13,21 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::memory::{Finding, Record};
-use super::timestamp_of;
+use super::memory::{Finding, Next, Record};
 use vltava_client::fetch;
-use vltava_client::offsets::{self, LATEST};
+use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::partition::Target;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicIdPartition};
-use vltava_protocol::wire::messages::fetch::FetchRequest;
+use vltava_protocol::unread::{POSITIONS_MAX, Position};
+use vltava_protocol::wire::messages::fetch::{FetchRequest, PartitionData};
 use vltava_protocol::wire::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use vltava_protocol::wire::records::BatchHeader;
 use vltava_replicas::coordinator_runtime::peers::Peers;
+use vltava_requests::api::unread::UnreadAsker;
 use vltava_runtime::task;
 
 /// How long scrapes wait for a leader's answer.
@@ -34,6 +36,12 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const FETCHING_MAX: Duration = Duration::from_millis(500);
 const FETCHES_MAX: usize = 1_000;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
+/// How long a leader's word on a record counts, before it is asked whether the record still exists.
+const TOLD_VALID_MS: Millis = 15_000;
+/// The same for a record that was fetched, which costs much more.
+const FETCHED_VALID_MS: Millis = 5 * 60_000;
+/// The isolation level with which a fetch names the aborted transactions.
+const READ_COMMITTED: i8 = 1;
 
 /// A query to one leader: the partitions whose end offsets are wanted.
 pub(super) type Question = BTreeMap<TopicIdPartition, Wanted>;
@@ -53,6 +61,17 @@ impl Wanted {
     }
 }
 
+/// The search for the first record that a group has yet to read in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Search {
+    /// The group's position.
+    record: Record,
+    /// The offset that the search has reached.
+    from: Offset,
+    /// The end of the partition.
+    end: Offset,
+}
+
 /// A lag query in flight to a leader. Its task closes the `ended` channel when it ends.
 #[derive(Clone)]
 struct Sent {
@@ -69,6 +88,7 @@ pub(super) struct Leaders {
 /// The state shared by the tasks that query leaders.
 struct Asker {
     peers: Peers,
+    unread: UnreadAsker,
     clock: Clock,
     /// The leaders' responses. Emptied before each new query, so at most two queries per leader have results here.
     findings: Mutex<Vec<Finding>>,
@@ -76,7 +96,8 @@ struct Asker {
 
 impl Leaders {
     pub(super) fn new(peers: Peers, clock: Clock) -> Self {
-        let asker = Asker { peers, clock, findings: Mutex::default() };
+        let asker =
+            Asker { peers, unread: UnreadAsker::default(), clock, findings: Mutex::default() };
         Self { asker: Arc::new(asker), sent: Mutex::default() }
     }
 
@@ -156,7 +177,8 @@ impl Asker {
                 Ok(end @ 0..) => {
                     self.note_end(id, end);
                     for (offset, due) in wanted.records.range(..end) {
-                        unread.push((*due, Reverse(end - offset), (id, *offset)));
+                        let search = Search { record: (id, *offset), from: *offset, end };
+                        unread.push((*due, Reverse(end - offset), search));
                     }
                 }
                 // After any other error, the partition's end is not updated.
@@ -173,7 +195,9 @@ impl Asker {
         // Only a limited number of timestamps is fetched. So those that have been wanted longest
         // come first, and among them those with the greatest lag.
         unread.sort_unstable();
-        self.ask_timestamps(leader, question, unread.into_iter().map(|(.., record)| record)).await
+        let searches = Vec::from_iter(unread.into_iter().map(|(.., search)| search));
+        let unanswered = self.ask_unread(leader, question, &searches).await;
+        self.search_by_fetching(leader, question, unanswered).await
     }
 
     /// Reads end offsets with OffsetForLeaderEpoch, as followers do, which needs no permission to describe the topic.
@@ -193,33 +217,76 @@ impl Asker {
         Ok(())
     }
 
-    /// Reads the timestamps of records by fetching their batches: no request returns the timestamp of an offset.
-    async fn ask_timestamps(
+    /// Asks the leader itself what is unread. Returns the searches that it has not answered, because
+    /// it runs Kafka or has not opened the log.
+    async fn ask_unread(
         &self,
         leader: NodeId,
         question: &Question,
-        records: impl Iterator<Item = Record>,
+        searches: &[Search],
+    ) -> VecDeque<Search> {
+        let position = |search: &Search| {
+            let (id, offset) = search.record;
+            Position { topic: question[&id].topic.to_string(), partition: id.partition, offset }
+        };
+
+        let until = Instant::now() + FETCHING_MAX;
+        let mut unanswered = VecDeque::new();
+        for chunk in searches.chunks(POSITIONS_MAX).take_while(|_| Instant::now() < until) {
+            let positions = Vec::from_iter(chunk.iter().map(position));
+            let answers = self.unread.ask(&self.peers, leader, &positions).await;
+            let mut answers = answers.into_iter().flatten();
+            for search in chunk {
+                if let Some(unread) = answers.next().flatten() {
+                    let next = Next::from_unread(unread, self.clock.now(), TOLD_VALID_MS);
+                    self.note_next(search, next);
+                } else {
+                    unanswered.push_back(*search);
+                }
+            }
+        }
+        unanswered
+    }
+
+    /// Finds the unread records by fetching one batch after the other: no request of Kafka returns
+    /// the timestamp of an offset. The searches take turns.
+    async fn search_by_fetching(
+        &self,
+        leader: NodeId,
+        question: &Question,
+        mut searches: VecDeque<Search>,
     ) -> Result<(), ErrorCode> {
         let until = Instant::now() + FETCHING_MAX;
         let mut bytes = 0;
-        for record in records.take(FETCHES_MAX) {
-            let (id, offset) = record;
-            // A limit of one byte fetches exactly one batch: the first is sent whatever its size.
-            let wanted = question[&id].target(id).read_from(offset, 1);
-            let request = FetchRequest { max_bytes: 1, ..fetch::request([wanted]) };
-            let response = self.peers.ask(leader, &request).await?;
+        for _ in 0..FETCHES_MAX {
+            let Some(search) = searches.pop_front() else { break };
+            let (id, _) = search.record;
+            let target = question[&id].target(id);
+            let fetched = self.fetch_batch(leader, target, search.from).await?;
 
-            let partition = response.responses.iter().flat_map(|topic| &topic.partitions).next();
-            let batch =
-                partition.and_then(|partition| partition.records.as_deref()).unwrap_or_default();
-            let timestamp = timestamp_of(batch);
-            let at = self.clock.monotonic();
-            self.findings.lock().push(Finding::Written { record, timestamp, at });
+            let is_deleted = fetched.error_code == ErrorCode::OffsetOutOfRange.code();
+            let step = if is_deleted {
+                self.ask_start(leader, target).await?.map_or(Step::Unknown, Step::SkipTo)
+            } else {
+                Step::after(&fetched)
+            };
+            match step {
+                Step::SkipTo(from) if from >= search.end => {
+                    self.note_next(&search, Some(Next::Nothing { end: search.end }));
+                }
+                Step::SkipTo(from) if from > search.from => {
+                    searches.push_back(Search { from, ..search });
+                }
+                Step::Found(timestamp) => {
+                    let next = Next::Record { timestamp, valid_ms: FETCHED_VALID_MS };
+                    self.note_next(&search, Some(next));
+                }
+                Step::SkipTo(_) | Step::Unknown => self.note_next(&search, None),
+            }
 
-            bytes += batch.len();
+            bytes += fetched.records.map_or(0, |records| records.len());
             // Stops at an authorization error, because each refusal is a line in the leader's log.
-            let refusal = ErrorCode::TopicAuthorizationFailed.code();
-            let is_denied = partition.is_some_and(|partition| partition.error_code == refusal);
+            let is_denied = fetched.error_code == ErrorCode::TopicAuthorizationFailed.code();
             if is_denied || bytes >= FETCHED_BYTES_MAX || Instant::now() >= until {
                 break;
             }
@@ -227,8 +294,73 @@ impl Asker {
         Ok(())
     }
 
+    /// Fetches the batch at `offset`, with the aborted transactions that may concern it.
+    async fn fetch_batch(
+        &self,
+        leader: NodeId,
+        target: Target<'_>,
+        offset: Offset,
+    ) -> Result<PartitionData, ErrorCode> {
+        // A limit of one byte fetches exactly one batch: the first is sent whatever its size.
+        let request = FetchRequest {
+            max_bytes: 1,
+            isolation_level: READ_COMMITTED,
+            ..fetch::request([target.read_from(offset, 1)])
+        };
+        let response = self.peers.ask(leader, &request).await?;
+        let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        Ok(partitions.next().unwrap_or_default())
+    }
+
+    /// Asks for the log start offset of a partition. Returns `None` if the leader refuses.
+    async fn ask_start(
+        &self,
+        leader: NodeId,
+        target: Target<'_>,
+    ) -> Result<Option<Offset>, ErrorCode> {
+        let response = self.peers.ask(leader, &offsets::request([(target, EARLIEST)])).await?;
+        Ok(offsets::listed(response).next().and_then(|(_, start)| start.ok()))
+    }
+
+    fn note_next(&self, search: &Search, next: Option<Next>) {
+        let at = self.clock.monotonic();
+        self.findings.lock().push(Finding::Next { record: search.record, next, at });
+    }
+
     fn note_end(&self, id: TopicIdPartition, end: Offset) {
         self.findings.lock().push(Finding::End { of: id, end, at: self.clock.monotonic() });
+    }
+}
+
+/// What one fetch has shown to a [`Search`].
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    /// A record with this timestamp waits.
+    Found(Millis),
+    /// A consumer gets nothing before this offset.
+    SkipTo(Offset),
+    /// The leader has sent no batch, or one without a timestamp.
+    Unknown,
+}
+
+impl Step {
+    /// Judges the first batch in `fetched`.
+    fn after(fetched: &PartitionData) -> Self {
+        let bytes = fetched.records.as_deref().unwrap_or_default();
+        let Ok(Some(header)) = BatchHeader::parse(bytes) else { return Self::Unknown };
+
+        let is_aborted = header.is_transactional()
+            && fetched.aborted_transactions.iter().flatten().any(|transaction| {
+                transaction.producer_id == header.producer_id
+                    && transaction.first_offset < header.next_offset()
+            });
+        if header.is_control() || header.records_count == 0 || is_aborted {
+            Self::SkipTo(header.next_offset())
+        } else if header.max_timestamp >= 0 {
+            Self::Found(header.max_timestamp)
+        } else {
+            Self::Unknown
+        }
     }
 }
 

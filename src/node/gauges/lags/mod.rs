@@ -11,9 +11,11 @@
 //! 4. The lags are computed from the local replicas, and from the leaders' cached responses
 //!    (`memory`).
 //!
-//! A group's time lag is the age of the first record that it has not read, by the timestamp of its batch. A group whose
-//! offset has not moved costs no disk read.
+//! A group's time lag is the age of the first record that it has not read, by the timestamp of its
+//! batch, but at most the time since the record has arrived (`arrivals`). Markers, aborted records
+//! and deleted offsets have no age. A group whose offset has not moved costs this node no disk read.
 
+mod arrivals;
 mod leaders;
 mod memory;
 mod shares;
@@ -26,7 +28,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::connections::to_brokers;
 use crate::parts::NodeParts;
 use leaders::{Leaders, Question, Wanted};
-use memory::Memory;
+use memory::{Memory, Next};
 use shares::SharePositions;
 use vltava_groups::request::GroupSummary;
 use vltava_log::view::PartitionView;
@@ -34,8 +36,9 @@ use vltava_metadata::Image;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_metrics::{Found, Page};
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicIdPartition};
-use vltava_protocol::wire::records::BatchHeader;
+use vltava_protocol::unread::Unread;
 use vltava_replicas::remote_read::Remote;
+use vltava_requests::api::unread::with_first_record;
 
 /// How long one scrape may read batches. Records that have long been unread are not in the page cache, and a scrape
 /// that waits for the disk too often times out.
@@ -145,7 +148,8 @@ impl Lags {
     /// Builds a query for each other broker that leads a partition of `groups`.
     ///
     /// It always asks for the end offset. It asks for the timestamp of a group's next record only
-    /// if that is not known yet, and this node has no copy to read it from.
+    /// if that is not known yet, and this node has no copy to read it from. This node asks itself
+    /// about a log at rest in which a group lags, which opens the log.
     fn questions(&self, parts: &NodeParts, groups: &[Group]) -> BTreeMap<NodeId, Question> {
         let image = parts.image.load_full();
         let memory = self.memory();
@@ -156,8 +160,17 @@ impl Lags {
         for position in groups.iter().flat_map(Group::positions) {
             let Ok((id, state)) = locate(&image, &position) else { continue };
             let Some(leader) = state.leader() else { continue };
+            // `due` is since when the timestamp has been wanted. It is `None` if the timestamp is
+            // cached, if the leader must not be asked for it again yet, or if it can be read here.
+            let due = match in_sync_copy(parts, id, state) {
+                Some(_) => None,
+                None => memory.due(&(id, position.offset), now),
+            };
             if leader == node_id {
-                continue;
+                let must_open = due.is_some() && local_end(parts, id) > Some(position.offset);
+                if !must_open {
+                    continue;
+                }
             }
 
             // Adding the partition to the query asks for its end offset.
@@ -166,11 +179,7 @@ impl Lags {
                 leader_epoch: state.leader_epoch,
                 records: BTreeMap::new(),
             });
-            // `due` is since when the timestamp has been wanted. It is `None` if the timestamp is
-            // cached, or if the leader must not be asked for it again yet.
-            if let Some(due) = memory.due(&(id, position.offset), now)
-                && in_sync_copy(parts, id, state).is_none()
-            {
+            if let Some(due) = due {
                 wanted.records.insert(position.offset, due);
             }
         }
@@ -202,11 +211,10 @@ fn compute_lag(
 ) -> Result<Lag, NoLag> {
     let (id, state) = locate(image, position)?;
     // The end comes from the local leader, or else from the remote leader's last response.
-    let local_end = parts
-        .table
-        .get(&id)
-        .filter(|replica| replica.leads())
-        .and_then(|replica| super::committed_end(&replica, &parts.logs));
+    let local_end = local_end(parts, id);
+    if let Some(end) = local_end {
+        memory.arrivals.note_end(id, end, began);
+    }
     let end = local_end.or_else(|| memory.end(&id)).ok_or(NoLag::UnknownEnd)?;
 
     // A share group may have finished some records after its position. They are no lag.
@@ -215,35 +223,50 @@ fn compute_lag(
         return Ok(Lag { records: 0, ms: Some(0) });
     }
 
-    // The closure reads the next record's timestamp from a local replica, and is called only if the
-    // timestamp is not cached. One scrape reads the disk for at most `READ_MS`. Without a
-    // timestamp, the age is the time for which the record has been seen unread.
-    let ms = memory.age((id, position.offset), parts.clock.now(), began, || {
+    // The cache is keyed by the offset at which the search begins, so a local log whose start moves
+    // is searched again.
+    let copy = in_sync_copy(parts, id, state);
+    let start = copy.as_ref().map_or(0, |view| view.log_start_offset());
+    let from = position.offset.max(start);
+    // The closure is called only if the cache has no answer. One scrape reads the disk for at most
+    // `READ_MS`.
+    let by_timestamp_ms = memory.age((id, from), end, parts.clock.now(), began, || {
         if parts.clock.monotonic() >= began + READ_MS {
             return None;
         }
-        read_local_timestamp(parts, id, state, position.offset)
+        read_next(parts, id, copy.as_ref()?, from, end)
     });
-    Ok(Lag { records, ms })
+    let age_max_ms = memory.arrivals.age_max_ms(id, from, began).unwrap_or(Millis::MAX);
+    Ok(Lag { records, ms: by_timestamp_ms.map(|ms| ms.min(age_max_ms)) })
 }
 
-/// Reads the timestamp of the record at `offset` from this node's copy of the partition, if it has
-/// one.
-fn read_local_timestamp(
+/// The end of a partition's committed records, if this node leads it.
+fn local_end(parts: &NodeParts, id: TopicIdPartition) -> Option<Offset> {
+    let replica = parts.table.get(&id).filter(|replica| replica.leads())?;
+    super::committed_end(&replica, &parts.logs)
+}
+
+/// Finds what a consumer gets first between the offsets `from` and `end`, in `view`, which is this
+/// node's copy of the partition.
+fn read_next(
     parts: &NodeParts,
     id: TopicIdPartition,
-    state: &PartitionRegistration,
-    offset: Offset,
-) -> Option<Millis> {
-    let view = in_sync_copy(parts, id, state)?;
-    let offset = offset.max(view.log_start_offset());
-    if offset >= view.local_start_offset() {
-        return written_at(&view, offset);
+    view: &Arc<PartitionView>,
+    from: Offset,
+    end: Offset,
+) -> Option<Next> {
+    // A committed record stays until the log's start passes it, and the caller notices that.
+    let valid_ms = Millis::MAX;
+    if from < view.local_start_offset() {
+        // A scrape does not wait for remote storage, so the age is a lower bound.
+        let remote = Remote::new(&parts.table, &parts.table.get(&id)?, view).ok()?;
+        return Some(Next::Record { timestamp: remote.newest_timestamp_at(from)?, valid_ms });
     }
 
-    // A scrape does not wait for remote storage, so the age is a lower bound.
-    let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
-    remote.newest_timestamp_at(offset)
+    // A follower learns of commits late, so the search is not limited by its high watermark.
+    let searched = Unread { end: end.min(view.log_end_offset()), ..Unread::default() };
+    let wall = parts.clock.now();
+    Next::from_unread(with_first_record(searched, view, from, wall)?, wall, valid_ms)
 }
 
 /// The partition of a position, as the metadata has it.
@@ -272,28 +295,4 @@ fn in_sync_copy(
     }
     let view = replica.open_view()?;
     state.is_in_sync(parts.config.node_id()).then_some(view)
-}
-
-/// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.
-fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
-    // A follower learns of commits late, so the search is not limited by its high watermark. Only the header is read:
-    // damaged records are left to the consumer to notice.
-    let offset = offset.max(view.log_start_offset());
-    let segments = view.segments();
-    let first =
-        segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
-    let batch = segments
-        .iter()
-        .skip(first)
-        .find_map(|segment| segment.locate(offset, segment.size()).transpose())?
-        .ok()?;
-
-    let timestamp = batch.header.max_timestamp;
-    (timestamp >= 0).then_some(timestamp)
-}
-
-/// The timestamp of the batch that `bytes` begin with, if it has one.
-fn timestamp_of(bytes: &[u8]) -> Option<Millis> {
-    let timestamp = BatchHeader::parse(bytes).ok()??.max_timestamp;
-    (timestamp >= 0).then_some(timestamp)
 }
