@@ -9,6 +9,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::time::sleep;
 
 use super::PAUSE;
+use super::machine::transactions::{OpenTransaction, Suspects};
 use crate::gauges::LATE_MS;
 use crate::parts::NodeParts;
 use vltava_broker::lifecycle::State;
@@ -30,6 +31,7 @@ const RESTART_WINDOW_MS: Millis = 15 * 60_000;
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     // The time of each run within the window, and the total number of restarts at that time.
     let mut restart_counts = VecDeque::from([(parts.clock.monotonic(), 0_u64)]);
+    let mut suspects = Suspects::default();
     loop {
         sleep(PAUSE + Duration::from_millis(2 * parts.table.len() as u64)).await;
 
@@ -39,11 +41,12 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             // requests find them by themselves.
             *node.features.conditions.present_problems.lock() = find_present_problems(&node);
             let mut warnings = check_limits(&node);
-            warnings.extend(check_transactions(&node).into_iter().chain(check_healer(&node)));
+            warnings.extend(check_healer(&node));
             let restarts: u64 = node.status.restarts().iter().map(|(_, count)| count).sum();
-            (warnings, restarts)
+            (warnings, old_transactions(&node), restarts)
         });
-        let Ok((mut warnings, restarts)) = walking.await else { continue };
+        let Ok((mut warnings, old, restarts)) = walking.await else { continue };
+        warnings.extend(check_transactions(parts, &mut suspects, old));
 
         // Warn if there were too many restarts since the oldest run within the window.
         let now = parts.clock.monotonic();
@@ -105,23 +108,32 @@ fn check_limits(parts: &NodeParts) -> Vec<Problem> {
     }).collect()
 }
 
-/// Returns a problem if the oldest open transaction in the partitions that this broker leads has
-/// outlasted every timeout.
-fn check_transactions(parts: &NodeParts) -> Option<Problem> {
+/// Lists the oldest open transaction of each partition that this broker leads, if it has outlasted
+/// every timeout by its timestamp.
+fn old_transactions(parts: &NodeParts) -> Vec<OpenTransaction> {
     let late_before =
         parts.clock.now() - Millis::from(parts.config.transaction_max_timeout_ms()) - LATE_MS;
-    let (open_since, place) = parts
-        .table
-        .all()
-        .into_iter()
-        .filter(|replica| replica.leads())
-        .filter_map(|replica| {
-            Some((replica.open_view()?.oldest_transaction()?, replica.name.clone()))
-        })
-        .min()?;
-    if open_since >= late_before {
-        return None;
+    let mut old = Vec::new();
+    for replica in parts.table.all() {
+        if replica.leads()
+            && let Some(view) = replica.open_view()
+            && view.oldest_transaction().is_some_and(|timestamp| timestamp < late_before)
+        {
+            old.push((replica.name.clone(), view.last_stable_offset()));
+        }
     }
+    old
+}
+
+/// Returns a problem if one of the `old` transactions has also been watched for longer than any
+/// timeout allows.
+fn check_transactions(
+    parts: &NodeParts,
+    suspects: &mut Suspects,
+    old: Vec<OpenTransaction>,
+) -> Option<Problem> {
+    let timeout_max_ms = Millis::from(parts.config.transaction_max_timeout_ms());
+    let place = suspects.step(old, timeout_max_ms, parts.clock.monotonic())?;
 
     let headline = "a transaction is open beyond every timeout";
     let text = format!("{headline}: see `vltava why lso {place}`");

@@ -5,6 +5,7 @@ pub(super) mod ledger;
 pub(super) mod progress;
 #[cfg(test)]
 mod tests;
+pub(super) mod transactions;
 pub(super) mod votes;
 
 pub(super) use vltava_protocol::text::span;

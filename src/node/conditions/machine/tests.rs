@@ -3,8 +3,10 @@
 use super::growth::Growth;
 use super::ledger::Ledger;
 use super::progress::{Progress, Reading};
+use super::transactions::Suspects;
 use vltava_log::files::Volume;
 use vltava_protocol::problems::{Code, Problem};
+use vltava_protocol::types::TopicPartition;
 use vltava_protocol::unread::Unread;
 
 /// The seconds of six hours at which the answer changes, from no.
@@ -77,4 +79,17 @@ fn a_condition_is_told_once_whatever_its_figures_do_and_stops_flapping() {
     let flapping = |s| (s % 20 < 10).then(|| Problem::no_room("/a"));
     assert_eq!(told(flapping), [None, Some(10_000), None]);
     assert!(told(|s| (s < 10).then(|| Code::NotLeading.problem("a moment"))).is_empty());
+}
+
+#[test]
+fn old_timestamps_alone_do_not_make_a_transaction_hang() {
+    let hangs = |first_offset: fn(i64) -> i64| {
+        let mut suspects = Suspects::default();
+        turns(|s| {
+            let open = vec![(TopicPartition::new("t", 0), first_offset(s))];
+            suspects.step(open, 900_000, s * 1_000).is_some()
+        })
+    };
+    assert_eq!(hangs(|s| s / 600), [0; 0], "each transaction of a backfill takes ten minutes");
+    assert_eq!(hangs(|_| 7), [910]);
 }
