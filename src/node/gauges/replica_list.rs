@@ -32,6 +32,8 @@ pub(super) struct ListedReplica {
     pub(super) replicas: usize,
     /// The number of replicas in sync.
     pub(super) in_sync: usize,
+    /// The number of replicas without those that a reassignment is adding.
+    pub(super) replication_factor: usize,
     pub(super) is_reassigning: bool,
     /// Bytes of records while the log is closed, if they have been read.
     size_at_rest: Cell<Option<u64>>,
@@ -52,6 +54,7 @@ impl ListedReplica {
             is_led_as_preferred: state.leader == state.preferred_replica(),
             replicas: state.replicas.len(),
             in_sync: state.isr.len(),
+            replication_factor: state.replicas.len().saturating_sub(state.adding_replicas.len()),
             is_reassigning: state.is_reassigning(),
             size_at_rest: Cell::new(size),
         }

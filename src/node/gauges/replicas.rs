@@ -131,7 +131,8 @@ impl<'a> LocalReplicas<'a> {
 
             // Caps `min.insync.replicas` at the number of replicas, as the check of a produce request does.
             let required = min_isr(&scraped.replica).min(listed.replicas);
-            let is_under_replicated = listed.in_sync < listed.replicas;
+            // As in Kafka, a replica that a reassignment is still filling is not missing.
+            let is_under_replicated = listed.in_sync < listed.replication_factor;
             let is_under_min_isr = listed.in_sync < required;
             let is_at_min_isr = listed.in_sync == required;
             led.under_replicated += usize::from(is_under_replicated);
