@@ -6,6 +6,7 @@
 //! * A replica that leaves a disk leaves its notes behind, without their segments.
 //! * The time of the file `partition.metadata` says from when on a directory has all its notes. At first that is the
 //!   time at which any release has made the directory. Moving it forwards needs no room on the disk.
+//!   For a new partition it is set back, because nothing was deleted there before.
 
 use std::io;
 use std::path::Path;
@@ -55,6 +56,15 @@ pub(crate) fn note_folder_missing(files: &dyn Files, folder: &Path) {
 }
 
 impl Log {
+    /// Records that this directory lacks no note from `time` on, although it was made later. After
+    /// a failure, `vltava undo` only warns without need.
+    pub fn note_complete_from(&self, time: Millis) {
+        let path = self.dir().join(PARTITION_METADATA);
+        if let Err(error) = self.place.files.set_modified(&path, time) {
+            tracing::debug!(path = %path.display(), %error, "cannot record that no note for undo is missing");
+        }
+    }
+
     /// Records that notes are missing up to `now`, if a limit has changed. Call this before the log
     /// restarts at a later offset: the change may have deleted the records that it skips.
     pub(crate) fn skip_for_undo(&self, now: Millis) {

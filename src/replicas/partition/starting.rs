@@ -150,6 +150,12 @@ fn open_log(
     if provenance.may_lack_undo_notes {
         super::undo::note_loss(logs, replica, &log.dir(), now);
     }
+    // Only a leader notes a DeleteRecords request. While the partition has its first leader, no
+    // such note can have gone with an earlier directory.
+    let is_new_partition = replica.leader_epoch() == 0 && log.log_end_offset() == 0;
+    if is_new_partition && log.settings().undo.is_some() {
+        log.note_complete_from(now.saturating_sub(undo.config.load().undo_window_ms()));
+    }
     // List the folders beside the log, including those that were just made.
     logs.note_folders(replica.log_dir(), &replica.name);
     Ok(log)
