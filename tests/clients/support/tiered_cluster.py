@@ -216,11 +216,13 @@ class Topic:
 
 
 class Cluster(Nodes, Brokers):
-    """Vltava's brokers from 1 on, each with two log directories. The first one is the controller too."""
+    """Vltava's brokers from 1 on, each with two log directories. By default the first is the controller too."""
 
-    def __init__(self, directory: Path, count: int, settings: dict[str, Any]) -> None:
+    def __init__(
+        self, directory: Path, count: int, settings: dict[str, Any], roles: dict[int, str] | None = None
+    ) -> None:
         usual = EAGER | replicated(count) | {"serving.threads": serving_threads()}
-        super().__init__(directory, one_controller(count), usual | settings)
+        super().__init__(directory, roles or one_controller(count), usual | settings)
         self.metrics_ports = self.open_http("metrics.prometheus.listener")
         for broker, server in self.servers.items():
             server.settings["log.dirs"] = settings.get("log.dirs", ",".join(map(str, self.log_dirs(broker))))
