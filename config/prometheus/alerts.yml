@@ -211,7 +211,10 @@ groups:
           description: "They have no leader, or the group's coordinator does not reach it. The group may be further behind than it seems."
 
       - alert: VltavaCertificateExpires
-        expr: vltava_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        # A node with a shorter certificate.warning.ms reports no condition yet, and raises no alert.
+        expr: >-
+          vltava_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless on (instance) sum by (instance) (vltava_conditions{code=~"certificate-expires|certificate-invalid"}) == 0
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"

@@ -105,6 +105,9 @@ def test_certificates_of_controllers_are_named_before_and_after_their_end(tmp_pa
         until_raised(nodes, "certificate-expires", 1, 11, 12)
         code, said = run(nodes, "cluster status")
         assert code == 0 and "authority CN=authority expires soon" in said, said
+        shorter = "configs --alter --entity-type brokers --entity-default --add-config certificate.warning.ms=21600000"
+        assert run(nodes, shorter)[0] == 0
+        until("five days are not soon", lambda: "expires soon" not in run(nodes, "cluster status")[1])
         for node in nodes.voters:
             put(node, "node.pem", Certificate("node", authority, timedelta(seconds=18)).store)
         for node in nodes.voters:

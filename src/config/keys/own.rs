@@ -15,6 +15,8 @@ pub static OWN: &[Key] = keys! {
         "The topic of the audit log. It is created if it is missing. Empty: there is no such topic.";
     "authorizer.groups.enable": Boolean = "false", Any, Medium, ReadOnly,
         "Whether ACLs for Group:NAME and Role:NAME apply to the members. Set it on all brokers and controllers.";
+    "certificate.warning.ms": Long = "1209600000", AtLeast(0), Low, ClusterWide,
+        "How long before the end of a certificate the node warns. Lower it if certificates live for only days.";
     "client.telemetry.series.max": Long = "0", AtLeast(0), Low, ReadOnly,
         "How many series the metrics that clients push (KIP-714) may take up. With 0 clients are not asked for any.";
     "console.broker.listener": String = "", Any, Low, ReadOnly,

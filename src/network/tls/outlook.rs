@@ -17,8 +17,6 @@ use vltava_protocol::problems::{AffectedNodes, Code, Problem, Severity};
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 
-/// How long before its end a certificate is named, in seconds.
-const SOON_S: i64 = 14 * 86_400;
 /// A larger trust store is a bundle of public authorities, of which some have always just expired.
 const CHOSEN_MAX: usize = 32;
 
@@ -38,6 +36,8 @@ pub enum Role {
 /// Collects the findings of all users of TLS, so that a file which they share is named once.
 pub struct ExpiryReport {
     now_s: i64,
+    /// A certificate that ends before this time expires soon. Both times are in seconds since 1970.
+    soon_s: i64,
     /// By code and text: the users, and the greatest role among them.
     found: BTreeMap<(Code, String), (BTreeSet<String>, Role)>,
     /// By reason: the users, and whether all of them allow a restart.
@@ -45,9 +45,11 @@ pub struct ExpiryReport {
 }
 
 impl ExpiryReport {
-    /// No findings yet.
-    pub const fn at(now: Millis) -> Self {
-        Self { now_s: now / 1_000, found: BTreeMap::new(), refused: BTreeMap::new() }
+    /// An empty report for the time `now`. It will name the certificates that end within
+    /// `warning_ms`.
+    pub const fn at(now: Millis, warning_ms: Millis) -> Self {
+        let soon_s = now.saturating_add(warning_ms) / 1_000;
+        Self { now_s: now / 1_000, soon_s, found: BTreeMap::new(), refused: BTreeMap::new() }
     }
 
     /// Adds changed files or settings that are not in use.
@@ -137,7 +139,7 @@ impl ExpiryReport {
 
         let mut findings = Vec::new();
         for certificate in &trusted {
-            if certificate.not_after >= self.now_s + SOON_S {
+            if certificate.not_after >= self.soon_s {
                 continue;
             }
             if is_bundle && !own_issuers.contains(&Name::normalize(&certificate.subject)) {
@@ -160,7 +162,7 @@ impl ExpiryReport {
             ("has expired: it was valid until", certificate.not_after)
         } else if certificate.not_before > self.now_s {
             ("is not valid yet: it begins on", certificate.not_before)
-        } else if certificate.not_after < self.now_s + SOON_S {
+        } else if certificate.not_after < self.soon_s {
             ("expires soon: it is valid until", certificate.not_after)
         } else {
             return None;

@@ -49,9 +49,10 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 /// or settings that it has refused.
 fn check_certificates(parts: &NodeParts) -> Vec<Problem> {
     let features = &parts.features;
+    let warning_ms = parts.current.load().certificate_warning_ms();
     // Each `look_ahead` below adds to `outlook` the certificates that expire soon, and the changed
     // files that would be refused.
-    let mut outlook = ExpiryReport::at(parts.clock.now());
+    let mut outlook = ExpiryReport::at(parts.clock.now(), warning_ms);
 
     let listeners: Vec<_> = parts
         .bound

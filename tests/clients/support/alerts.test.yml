@@ -13,6 +13,9 @@ tests:
       - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{instance="a"}', values: "0x60"}
       - {series: 'vltava_log_dir_free_bytes{instance="a",log_dir="/d"}', values: "50x60"}
       - {series: 'vltava_log_dir_total_bytes{instance="a",log_dir="/d"}', values: "100x60"}
+      # A certificate that lives for a day, on a node that warns only in its last hours.
+      - {series: 'vltava_tls_certificate_expiry_timestamp_seconds{instance="a",listener="SSL"}', values: "88200x60"}
+      - {series: 'vltava_conditions{instance="a",code="certificate-expires"}', values: "0x60"}
     promql_expr_test:
       - {expr: 'ALERTS', eval_time: 30m, exp_samples: []}
 
