@@ -62,6 +62,26 @@ def test_controllers_that_were_formatted_again_are_refused_and_recovered(tmp_pat
         assert_recovered(site)
 
 
+def test_the_loss_of_the_oldest_records_is_accepted_for_a_whole_topic(tmp_path: Path) -> None:
+    with Site(tmp_path, "n") as site:
+        site.start().ready().tool("topics --create --topic clicks --replica-assignment 0 --config segment.ms=1")
+        log = site.data(0) / "clicks-0"
+        until("a second segment begins", lambda: write(site, "clicks") or len(list(log.glob("*.log"))) > 1)
+        site.stop(0)
+        first, second, *_ = sorted(log.glob("*.log"))
+        for file in log.glob(f"{first.stem}.*"):
+            file.unlink()
+
+        site.start(0).ready()
+        until(
+            "it is reported", lambda: f"clicks-0 before offset {int(second.stem)}" in site.tool("cluster status", None)
+        )
+        [accept] = recipes()["The oldest records are missing"]
+        site.follow(accept)
+        until("the condition ends", lambda: ": well" in site.tool("cluster status", None))
+        assert second.exists()
+
+
 def test_two_recoveries_name_each_other_and_mix_no_records(tmp_path: Path) -> None:
     with Site(tmp_path, "nnn", dynamic=True, settings={"min.insync.replicas": 1}) as site:
         fill(site)
