@@ -182,7 +182,9 @@ fn settings_changed_for_all_brokers_or_for_one_act_without_a_restart() {
     assert!(node.files("t-0").contains(&first.to_owned()));
     node.configure(&everyone, &["--add-config", "log.retention.ms=1"]);
     until("what is too old is taken out of use", || !node.files("t-0").contains(&first.to_owned()));
-    until("and removed", || !node.files("t-0").iter().any(|name| name.ends_with(".deleted")));
+    // The file that says why the log's start has moved has this suffix too, and stays.
+    let is_deleted_segment = |name: &String| name.ends_with(".deleted") && name != "start.deleted";
+    until("and removed", || !node.files("t-0").iter().any(is_deleted_segment));
 
     assert!(!is_turned_away(&node.address));
     let _held = TcpStream::connect(&node.address).expect("a connection");
