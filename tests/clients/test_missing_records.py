@@ -105,7 +105,12 @@ def test_the_loss_of_an_internal_topic_can_be_accepted(tmp_path: Path) -> None:
         topic, offsets = nodes.create([1], settings={}), Topic(nodes, "__consumer_offsets")
         commit(topic, "group", 0)
         offsets.alter({"segment.ms": 1})
-        until("a second segment begins", lambda: commit(topic, "group", 0) or len(nodes.segments(offsets, 1)) > 1)
+
+        def has_rolled() -> bool:
+            commit(topic, "group", 0)
+            return len(nodes.segments(offsets, 1)) > 1
+
+        until("a second segment begins", has_rolled)
         nodes.servers[1].stop()
         first, second, *_ = nodes.segments(offsets, 1)
         for file in first.parent.glob(f"{first.stem}.*"):

@@ -66,7 +66,12 @@ def test_the_loss_of_the_oldest_records_is_accepted_for_a_whole_topic(tmp_path: 
     with Site(tmp_path, "n") as site:
         site.start().ready().tool("topics --create --topic clicks --replica-assignment 0 --config segment.ms=1")
         log = site.data(0) / "clicks-0"
-        until("a second segment begins", lambda: write(site, "clicks") or len(list(log.glob("*.log"))) > 1)
+
+        def has_rolled() -> bool:
+            write(site, "clicks")
+            return len(list(log.glob("*.log"))) > 1
+
+        until("a second segment begins", has_rolled)
         site.stop(0)
         first, second, *_ = sorted(log.glob("*.log"))
         for file in log.glob(f"{first.stem}.*"):
