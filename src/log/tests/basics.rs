@@ -258,6 +258,7 @@ fn the_oldest_segments_are_deleted() {
             .unwrap()
             .iter()
             .filter(|entry| entry.name.ends_with(names::DELETED))
+            .filter(|entry| entry.name != names::START_REASONS)
             .count()
     };
     assert!(deleted(&files) > 0);
