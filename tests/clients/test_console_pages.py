@@ -1,5 +1,6 @@
 """Every page of the console on a laptop and on a phone, its frame, and its pages for operators."""
 
+import os
 import re
 import time
 from collections.abc import Iterator
@@ -18,7 +19,8 @@ from support.shop import LONG_NAME, Shop
 
 pytestmark = needs_chromium
 
-MANY_TOPICS = 50_000
+# A debug build needs minutes to create 50,000 topics, so that size is run on request.
+MANY_TOPICS = int(os.environ.get("CONSOLE_TOPICS", "5000"))
 # With so many topics, a debug build on a busy machine is slow.
 PATIENCE_SECONDS = 300
 SIDEBAR_PATHS = "return [...document.querySelectorAll('#top nav a')].map((link) => link.hash.slice(2))"
@@ -244,19 +246,21 @@ def test_every_page_works_with_very_many_topics(browser: Browser, tmp_path: Path
         browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
         admin = AdminClient({"bootstrap.servers": node.address, "socket.timeout.ms": PATIENCE_SECONDS * 1000})
         for first in range(0, MANY_TOPICS, 2500):
-            topics = [NewTopic(f"t-{number:05}", 1) for number in range(first, first + 2500)]
+            topics = [NewTopic(f"t-{number:05}", 1) for number in range(first, min(first + 2500, MANY_TOPICS))]
             limits = {"operation_timeout": PATIENCE_SECONDS, "request_timeout": PATIENCE_SECONDS}
             for created in admin.create_topics(topics, **limits).values():
                 created.result()
 
         browser.complaints()
-        check_every_page(browser, ["topics/t-49999", "topics/t-49999/partitions"], "many")
+        last = f"t-{MANY_TOPICS - 1:05}"
+        check_every_page(browser, [f"topics/{last}", f"topics/{last}/partitions"], "many")
         browser.open("topics", PATIENCE_SECONDS)
-        browser.shows("of 50,000")
+        browser.shows(f"of {MANY_TOPICS:,}")
         browser.press(Keys.CONTROL + "k")
-        browser.shows("7 of 50,0", "dialog")
-        browser.press("t-49999", Keys.ENTER)
-        browser.shows("t-49999", "h1")
+        # The search also counts the few internal topics, which change the last two digits.
+        browser.shows(f"7 of {MANY_TOPICS:,}"[:-2], "dialog")
+        browser.press(last, Keys.ENTER)
+        browser.shows(last, "h1")
     finally:
         browser.driver.get("about:blank")
         node.end()
