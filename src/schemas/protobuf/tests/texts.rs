@@ -1,6 +1,7 @@
 //! Reading and printing texts.
 
 use super::{ORDERS, assert_refused, parse, parse_with, proto3};
+use crate::protobuf::{Reading, check, from_text};
 use crate::{Format, Schema, Strictness};
 
 const CANONICAL: &str = r#"syntax = "proto3";
@@ -212,7 +213,11 @@ fn every_bundled_file_is_a_valid_schema() {
     let files: Vec<&str> = include_str!("../bundled.txt").split("== ").skip(1).collect();
     assert_eq!(files.len(), 30);
     for file in files {
-        parse(file.split_once('\n').unwrap().1).check_fields().unwrap();
+        let (_path, text) = file.split_once('\n').unwrap();
+        parse(text);
+        // The bundled files declare only types, so they have no imports to check.
+        let tree = from_text::file(text, Strictness::Lenient, Reading::Exact).unwrap();
+        check::numbers(&tree).unwrap();
     }
 }
 
