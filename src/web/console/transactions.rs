@@ -24,6 +24,8 @@ use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 
 /// The isolation level of `read_committed` consumers.
 const COMMITTED: i8 = 1;
+/// The most partitions in one request for offsets, so that a broker answers each within its timeout.
+const PARTITIONS_PER_REQUEST: usize = 1_000;
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -109,21 +111,26 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
 async fn find_held_back(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Fault> {
-    let mut leader_of = BTreeMap::new();
+    let mut led_partitions = Vec::new();
     for topic in cluster.metadata(None, false).await?.topics {
         for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
             let place = TopicPartition::new(topic_name(&topic), partition.partition_index);
-            leader_of.insert(place, partition.leader_id);
+            led_partitions.push((place, partition.leader_id));
         }
     }
-    let stable_ends = known_offsets(cluster, leader_of.keys().cloned(), LATEST, COMMITTED).await?;
-    let ends = known_offsets(cluster, leader_of.keys().cloned(), LATEST, UNCOMMITTED).await?;
+    led_partitions.sort();
 
     let mut held_back: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
-    for (place, leader) in leader_of {
-        let is_stable = ends.get(&place).is_some_and(|end| stable_ends.get(&place) == Some(end));
-        if !is_stable {
-            held_back.entry(leader).or_default().push(place);
+    for batch in led_partitions.chunks(PARTITIONS_PER_REQUEST) {
+        let places: Vec<_> = batch.iter().map(|(place, _)| place.clone()).collect();
+        let stable_ends = known_offsets(cluster, places.clone(), LATEST, COMMITTED).await?;
+        let ends = known_offsets(cluster, places, LATEST, UNCOMMITTED).await?;
+
+        for (place, leader) in batch {
+            let is_stable = ends.get(place).is_some_and(|end| stable_ends.get(place) == Some(end));
+            if !is_stable {
+                held_back.entry(*leader).or_default().push(place.clone());
+            }
         }
     }
     Ok(held_back)
