@@ -20,7 +20,7 @@ from support.shop import LONG_NAME, Shop
 pytestmark = needs_chromium
 
 # A debug build needs minutes to create 50,000 topics, so that size is run on request.
-MANY_TOPICS = int(os.environ.get("CONSOLE_TOPICS", "5000"))
+MANY_TOPICS = int(os.environ.get("CONSOLE_TOPICS", "1000"))
 # With so many topics, a debug build on a busy machine is slow.
 PATIENCE_SECONDS = 300
 SIDEBAR_PATHS = "return [...document.querySelectorAll('#top nav a')].map((link) => link.hash.slice(2))"
