@@ -14,7 +14,7 @@ use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::transactions;
 use vltava_client::cluster::CoordinatorKind;
-use vltava_client::offsets::LATEST;
+use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_operations::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
 use vltava_protocol::types::{
     Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
@@ -107,7 +107,7 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
 ///
 /// A broker describes producers one partition at a time, which is too slow for all partitions of a
 /// large cluster. So this leaves out the partitions in which `read_committed` consumers can read to
-/// the end.
+/// the end, unless all their records have been deleted.
 async fn find_held_back(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Fault> {
@@ -125,10 +125,16 @@ async fn find_held_back(
         let places: Vec<_> = batch.iter().map(|(place, _)| place.clone()).collect();
         let stable_ends = known_offsets(cluster, places.clone(), LATEST, COMMITTED).await?;
         let ends = known_offsets(cluster, places, LATEST, UNCOMMITTED).await?;
+        let written: Vec<_> =
+            ends.iter().filter(|(_, end)| **end > 0).map(|(place, _)| place.clone()).collect();
+        let starts = known_offsets(cluster, written, EARLIEST, UNCOMMITTED).await?;
 
         for (place, leader) in batch {
             let is_stable = ends.get(place).is_some_and(|end| stable_ends.get(place) == Some(end));
-            if !is_stable {
+            // The last stable offset is never below the log's start. So in an emptied partition it
+            // equals the end, even while a transaction is open.
+            let is_emptied = starts.get(place).is_some_and(|start| ends.get(place) == Some(start));
+            if !is_stable || is_emptied {
                 held_back.entry(*leader).or_default().push(place.clone());
             }
         }
