@@ -21,7 +21,7 @@ pub static OWN: &[Key] = keys! {
         "How many series the metrics that clients push (KIP-714) may take up. With 0 clients are not asked for any.";
     "console.broker.listener": String = "", Any, Low, ReadOnly,
         "The broker listener whose users may log in to the console. Empty: the first one whose users have passwords, \
-         else tokens, or any if none has users.";
+         else tokens, or any if none has users. If console.oidc.issuer.url is set, tokens come before passwords.";
     "console.cluster.name": String = "", Any, Low, ReadOnly,
         "The cluster's name in the header of the console. Empty: the cluster's id.";
     "console.host.names": List = "", List, Low, ReadOnly,
