@@ -36,7 +36,7 @@ use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::setting;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
-use vltava_protocol::mirrors::switch::FENCE;
+use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{
     ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
 };
@@ -233,7 +233,13 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
                 records.push(crate::switches::abandon_switch(peer, switch));
             }
         }
-        // A repeated stop changes nothing.
+        // The operator asks afterwards for the fence that the stop has left out.
+        ("stop-now", Sealing | Stopped) if is_on(entry_of(resource, FENCE_STOPPED)) => {
+            if before.handover.is_none() && before.source_name.is_none() {
+                after.handover = Some(Handover::FenceDue);
+            }
+        }
+        // Otherwise a repeated stop changes nothing.
         ("stop" | "stop-now", Sealing | Stopped) => {}
         // Lets failed partitions try again. With `truncate` they may remove records that the source
         // lacks.

@@ -48,6 +48,7 @@ private! {
     "switch-answer-side": answers::SideAnswer,
     "switch-answer-topics": answers::TopicsAnswer,
     "switch-id": switch::SwitchId,
+    "switch-probe-answer": answers::ProbeAnswer,
     "switch-question": questions::Question,
     "table-entry": tables::Entry,
     "table-order": tables::Order,

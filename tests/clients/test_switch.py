@@ -218,7 +218,7 @@ def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides:
         east.commit("g", "orders", 15)
         member.subscribe(["orders"])
         until("it is a member", lambda: member.poll(0.1) or member.assignment())
-        at = west.link.stop("orders", "--now")["partitions"][0]["stopped_at"]
+        at = west.link.stop("orders", "--now", "--fence")["partitions"][0]["stopped_at"]
         until(
             "the source is fenced",
             lambda: "has taken over 1 topic" in run(binary(), "cluster", "status", "-b", east.address).stdout,
@@ -231,6 +231,32 @@ def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides:
         until("the check names the group", lambda: "'g': It would skip records" in east.check().stdout)
     until("the group is moved back", lambda: east.committed("g", "orders", 1) == [at])
     until("nothing is due", lambda: east.check().returncode == 0)
+
+
+def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
+    east, west = sides
+    east.create("payments", 1)
+    west.mirror("payments")
+
+    def handovers() -> dict[str, str | None]:
+        return {one["topic"]: one["handover"] for one in west.link.ask("--describe")["mirrors"][0]["topics"]}
+
+    # A paused mirror has no contact with its source, so the command itself must try to reach it.
+    west.link.ask("--pause")
+    detached = run(*west.link.command("--stop", "--now", "--topics", "orders"))
+    assert detached.returncode == 0 and "--stop --now --fence --mirror there --topics orders" in detached.stderr
+    assert handovers() == {"orders": None, "payments": None} and east.write("orders", 1)
+
+    east.node.kill()
+    west.link.ask("--stop", "--now")
+    assert handovers() == {"orders": None, "payments": "fence-due"}
+    east.start()
+    until("the source is fenced when it returns", lambda: handovers()["payments"] == "fenced")
+    west.link.ask("--stop", "--now", "--fence")
+    assert handovers()["orders"] is None
+
+    west.link.stop("orders", "--now", "--fence")
+    until("the detached topic is fenced too", lambda: handovers()["orders"] == "fenced")
 
 
 def test_offsets_go_both_ways_and_nothing_returns_from_its_copy(sides: Sides) -> None:

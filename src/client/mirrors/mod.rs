@@ -16,8 +16,9 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, TOPIC};
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::link_sync::{Outcome, Part, SyncStatus};
+use vltava_protocol::mirrors::questions::{ProbeQuestion, TopicsQuestion};
 use vltava_protocol::mirrors::state::{Described, Loss, Mirror, Status};
-use vltava_protocol::mirrors::switch::FENCE;
+use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{SOURCE_NAME, SOURCE_USER, TRUNCATE, resource_with};
 use vltava_protocol::types::PartitionId;
 use vltava_protocol::wire::messages::describe_configs::{
@@ -38,6 +39,8 @@ pub enum Action {
     StopNow,
     /// Like `StopNow`, but the source goes on taking writes.
     Detach,
+    /// Like `StopNow`, but it also fences the source of a mirror that has stopped without a fence.
+    Fence,
     /// Tries failed partitions again.
     Recover,
     /// Retries failed partitions, and lets them remove records that the source does not have.
@@ -155,12 +158,37 @@ fn change_resource(topic: &str, action: Action) -> AlterConfigsResource {
         Action::Pause => "pause",
         Action::Resume => "resume",
         Action::Stop => "stop",
-        Action::StopNow | Action::Detach => "stop-now",
+        Action::StopNow | Action::Detach | Action::Fence => "stop-now",
         Action::Recover | Action::RecoverAndTruncate => "recover",
     };
-    let truncate = (action == Action::RecoverAndTruncate).to_string();
-    let fence = (action == Action::StopNow).to_string();
-    resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate)), (FENCE, Some(fence))])
+    let flags = [
+        (TRUNCATE, action == Action::RecoverAndTruncate),
+        (FENCE, matches!(action, Action::StopNow | Action::Fence)),
+        (FENCE_STOPPED, action == Action::Fence),
+    ];
+    resource_with((TOPIC, topic), name, flags.map(|(flag, is_on)| (flag, Some(is_on.to_string()))))
+}
+
+/// Chooses the failover for mirrors of `link` when the operator has not said whether to fence.
+///
+/// A source that answers may be in production, with this cluster as a copy for tests, so it is left
+/// alone. A source that is silent is fenced when it returns.
+pub async fn failover_action(cluster: &mut Cluster, link: &str) -> Result<Action, ClientError> {
+    let is_silent = match questions::ask(cluster, &ProbeQuestion(link.to_owned())).await {
+        Ok(source) => source.is_silent,
+        // Brokers up to 0.3.0 cannot fence at all.
+        Err(ClientError::Unsupported(_)) => false,
+        // A broker of 0.4.0 does not know the question, but can try to list the source's topics.
+        Err(ClientError::Api(_)) => {
+            match questions::ask(cluster, &TopicsQuestion(link.to_owned())).await {
+                Ok(_) => false,
+                Err(ClientError::Api(_)) => true,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(if is_silent { Action::StopNow } else { Action::Detach })
 }
 
 fn describe_resource_request(resource_type: i8, name: &str) -> DescribeConfigsRequest {

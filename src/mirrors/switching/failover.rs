@@ -6,14 +6,15 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::link_sync::{LinkSync, Mirrored};
-use crate::{leading, link_coordinator, source};
+use crate::requests::invalid;
+use crate::{Mirrors, leading, link_coordinator, source};
 use vltava_client::mirrors::{many, questions};
 use vltava_client::{ClientError, Cluster};
-use vltava_metadata::mirrors;
-use vltava_protocol::error::ErrorCode;
+use vltava_metadata::{Image, mirrors};
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::mirror_resource::{REPORT, TOPIC};
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link::Link;
@@ -28,6 +29,50 @@ use vltava_requests::api::context::Context;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The additional pause after the source has refused the link's user.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+/// How long a failover waits for a sign of life from the source.
+const PROBE_MAX: Duration = Duration::from_secs(3);
+
+/// Tries to reach the source of the link `name`, and returns whether it gives no sign of life.
+pub(super) async fn is_source_silent(
+    context: &Context,
+    image: &Image,
+    name: &str,
+) -> Result<bool, ApiError> {
+    let link = mirrors::link(image, name)
+        .ok_or_else(|| invalid(&format!("There is no cluster mirror '{name}'.")))?;
+    let settings = source::settings(context, &link).await.map_err(|why| invalid(&why))?;
+    let topics: Vec<_> =
+        mirrors::mirrors(image).filter(|(_, mirror)| mirror.link == name).collect();
+
+    let began = context.clock.now();
+    let asking = async {
+        let mut source = source::connect_to_any(&link, settings).await?;
+        source.metadata(Some(&[]), false).await
+    };
+    let has_answered = match timeout(PROBE_MAX, asking).await {
+        // The source's host name may lead to another cluster by now, even to this one.
+        Ok(Ok(metadata)) => {
+            let id = metadata.cluster_id.unwrap_or_default();
+            topics.iter().any(|(_, mirror)| mirror.source_cluster == id)
+        }
+        Ok(Err(error)) => is_refusal(&error),
+        Err(_) => false,
+    };
+
+    // A busy source may be too slow for a new connection, and still serve the open ones.
+    let progress = Mirrors::from_context(context).progress.lock();
+    let has_served_a_fetch = topics
+        .iter()
+        .flat_map(|(topic, _)| topic.registrations())
+        .filter_map(|(id, _)| progress.get(&id)?.lock().contact_at)
+        .any(|contact_at| contact_at > began);
+    Ok(!has_answered && !has_served_a_fetch)
+}
+
+/// Whether the source is there, but does not accept the link's connection, login or request.
+const fn is_refusal(error: &ClientError) -> bool {
+    matches!(error, ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_))
+}
 
 /// Fences the source of each topic of `link` that has failed over, in an endless loop. It runs on
 /// every broker, but only the link coordinator, the live broker with the lowest id, does the work.
@@ -58,11 +103,7 @@ pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &Lin
         };
         let error = Box::pin(fencing).await.err();
         link_sync.note_fencing(error.as_ref());
-        let is_refusal = matches!(
-            error,
-            Some(ClientError::Api(_) | ClientError::Login(_) | ClientError::Tls(_))
-        );
-        if is_refusal {
+        if error.as_ref().is_some_and(is_refusal) {
             sleep(REFUSAL_PAUSE).await;
         }
     }

@@ -25,12 +25,12 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::answers::{
     AdmitsAnswer, BrokersAnswer, Done, LoginsAnswer, MirroredAnswer, OriginsAnswer, PeersAnswer,
-    SchemasAnswer, Side, SideAnswer, Topic, TopicsAnswer,
+    ProbeAnswer, SchemasAnswer, Side, SideAnswer, Topic, TopicsAnswer,
 };
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::{
     AdmitsQuestion, BrokersQuestion, EndsQuestion, ExportQuestion, ImportQuestion, LoginsQuestion,
-    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, Question, RegistryQuestion,
+    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, ProbeQuestion, Question, RegistryQuestion,
     SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion, TypedQuestion,
 };
 use vltava_protocol::mirrors::state::Phase;
@@ -53,7 +53,9 @@ async fn authorize_question(call: &Call, question: &Question) -> Result<(), Erro
     match question {
         // These check each topic, each subject, or the principal of the link.
         Question::Mirrored(_) | Question::Schemas | Question::Offer(_) => Ok(()),
-        Question::Topics(_) => call.check_cluster(&permissions::INCREMENT_CONFIGS).await,
+        Question::Topics(_) | Question::Probe(_) => {
+            call.check_cluster(&permissions::INCREMENT_CONFIGS).await
+        }
         Question::Origins(OriginsQuestion(Part::Acls)) => {
             call.check_cluster(&permissions::DESCRIBE_ACLS).await
         }
@@ -135,6 +137,10 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
             let mut source = Opened::new(context, &image, &link, &[]).await?.source;
             let topics = admin::topics::names(&mut source).await.map_err(source_error)?;
             reply::<TopicsQuestion>(TopicsAnswer { topics })
+        }
+        Question::Probe(ProbeQuestion(link)) => {
+            let is_silent = Box::pin(failover::is_source_silent(context, &image, &link)).await?;
+            reply::<ProbeQuestion>(ProbeAnswer { is_silent })
         }
         Question::Offer(OfferQuestion { link, address }) => {
             offering::accept(call, &link, address)?;

@@ -38,7 +38,7 @@ const ACTIONS: [&str; 12] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe", "switch"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const ACTIONS_BY_OPTION: [(&str, &[&str]); 19] = [
+const ACTIONS_BY_OPTION: [(&str, &[&str]); 20] = [
     ("as", &["start"]),
     ("mirror-config", &["create", "alter", "switch"]),
     ("delete-config", &["alter"]),
@@ -53,6 +53,7 @@ const ACTIONS_BY_OPTION: [(&str, &[&str]); 19] = [
     ("keep-listener", &["switch"]),
     ("ignore-user", &["switch"]),
     ("allow-unchecked", &["switch"]),
+    ("fence", &["stop"]),
     ("no-fence", &["stop"]),
     ("now", &["stop"]),
     ("truncate", &["start", "recover"]),
@@ -104,7 +105,12 @@ fn parse_action(parsed: &Parsed) -> Result<&'static str, Failure> {
         return Err(Failure::misread(format!("--{option} is for {actions}")));
     }
 
+    if parsed.has("fence") && parsed.has("no-fence") {
+        return Err(Failure::misread("--fence and --no-fence exclude each other"));
+    }
+
     let required_options: &[&str] = match action {
+        "stop" if parsed.has("fence") => &["mirror", "now"],
         "unfence" if parsed.has("mirror") => {
             return Err(Failure::misread("--unfence is for the whole cluster"));
         }
@@ -115,6 +121,7 @@ fn parse_action(parsed: &Parsed) -> Result<&'static str, Failure> {
         _ => &["mirror"],
     };
     match required_options.iter().find(|option| !parsed.has(option)) {
+        Some(&"now") => Err(Failure::misread("--fence needs --now")),
         Some(option) => Err(Failure::misread(format!("--{action} needs --{option}"))),
         None => Ok(action),
     }

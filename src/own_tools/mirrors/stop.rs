@@ -12,12 +12,14 @@ use crate::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::mirrors::{self, Action};
-use vltava_protocol::mirrors::link::ACCEPT_MASKED;
+use vltava_protocol::mirrors::link::{ACCEPT_MASKED, Link};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
 use vltava_security::vocabulary::spelled;
 use vltava_tools::argparse::Parsed;
 
 const TIMEOUT_SECONDS: u64 = 120;
+/// The most topics that the advice on `--fence` names.
+const NAMED_MAX: usize = 10;
 /// The interval between progress messages about the partitions that hold up a mirror's stop.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
@@ -35,7 +37,7 @@ pub(super) async fn stop(
         return Err(Failure::new(format!("cluster mirror '{link_name}' has no such topic")));
     }
 
-    let action = stop_action(parsed);
+    let action = stop_action(parsed, cluster, &link, &topics).await;
     let is_graceful = action == Action::Stop;
     if is_graceful && !link.is_on(ACCEPT_MASKED) {
         check_no_fields_are_lost(&topics)?;
@@ -49,7 +51,17 @@ pub(super) async fn stop(
     // The link may have copied ACLs from the source that deny writes to these topics.
     warn_of_denials(cluster, &stopped).await;
 
+    if parsed.has("now") && !parsed.has("no-fence") {
+        complain(&fence_advice(link_name, &stopped));
+    }
+
     check_all_stopped(cluster, link_name, action, &waiting, seconds).await?;
+    if action == Action::Fence && stopped.iter().any(leaves_source_writable) {
+        return Err(Failure::new(
+            "the source is not fenced: the controllers of this cluster run a release that cannot \
+             fence after a stop. Upgrade them, or keep producers away from the source yourself",
+        ));
+    }
 
     // The topics that have stopped during this command, but not gracefully.
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
@@ -65,26 +77,68 @@ pub(super) async fn stop(
     Ok(if are_all_stopped { 0 } else { FAILED })
 }
 
-/// The kind of stop that the options ask for.
-fn stop_action(parsed: &Parsed) -> Action {
+/// Chooses the kind of stop for `topics`: by the options, or else by whether the source answers.
+async fn stop_action(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    link: &Link,
+    topics: &[Described],
+) -> Action {
     if !parsed.has("now") {
-        // A graceful stop.
-        Action::Stop
-    } else if parsed.has("no-fence") {
-        // A failover that leaves the source writable.
-        Action::Detach
-    } else {
-        // A failover that also fences the source.
-        Action::StopNow
+        return Action::Stop;
     }
+    if parsed.has("fence") {
+        // A mirror that has stopped earlier may be a copy for tests. Its source is fenced only if
+        // the operator has chosen the topics, and not as a side effect of a later failover.
+        return if parsed.has("topics") { Action::Fence } else { Action::StopNow };
+    }
+
+    // A topic with a prefix does not take the place of its source, which is therefore never fenced.
+    let has_nothing_to_fence = link.prefix().is_some() || !topics.iter().any(is_copying);
+    if parsed.has("no-fence") || has_nothing_to_fence {
+        return Action::Detach;
+    }
+
+    // A failover must not depend on this question, and must not stop the source on a guess.
+    mirrors::failover_action(cluster, &link.name).await.unwrap_or_else(|error| {
+        complain(&format!("warning: it is not known whether the source answers: {error}\n"));
+        Action::Detach
+    })
+}
+
+fn is_copying(described: &Described) -> bool {
+    !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped)
+}
+
+/// Whether a mirror has stopped without fencing a source that it could have fenced.
+fn leaves_source_writable(described: &Described) -> bool {
+    described.mirror.handover.is_none() && described.mirror.source_name.is_none()
+}
+
+/// Says how to fence the sources of those `stopped` topics that have failed over without a fence.
+/// The text is empty if there are none.
+fn fence_advice(link_name: &str, stopped: &[Described]) -> String {
+    let names: Vec<_> = stopped
+        .iter()
+        .filter(|described| leaves_source_writable(described) && !described.mirror.is_in_order)
+        .map(|described| described.topic.as_str())
+        .collect();
+    if names.is_empty() {
+        return String::new();
+    }
+
+    let topics = if names.len() <= NAMED_MAX { names.join(",") } else { "REGEX".to_owned() };
+    format!(
+        "The source is not fenced: it goes on taking writes, and the link's sync goes on copying from it.\n\
+         If its clients are to move here, fence it:\n  \
+         vltava cluster-mirrors --stop --now --fence --mirror {link_name} --topics {topics}\n"
+    )
 }
 
 /// Fails if a mirror's records have arrived without fields that the source hides (masks) from the
 /// link's user. A mirror that has finished copying does not count.
 fn check_no_fields_are_lost(topics: &[Described]) -> Result<(), Failure> {
-    let still_copying = topics
-        .iter()
-        .filter(|described| !matches!(described.mirror.phase, Phase::Sealing | Phase::Stopped));
+    let still_copying = topics.iter().filter(|described| is_copying(described));
     let masked_lines: String = still_copying.filter_map(loss::masked_line).collect();
     if masked_lines.is_empty() {
         return Ok(());

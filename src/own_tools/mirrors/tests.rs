@@ -48,6 +48,9 @@ fn options_must_fit_the_action() {
     assert_eq!(action("--start --mirror m"), Err("--start needs --topics".to_owned()));
     assert_eq!(action("--pause --mirror m --now"), Err("--now is for --stop".to_owned()));
     assert!(action("--delete --mirror m --topics t").is_err());
+    assert_eq!(action("--stop --mirror m --now --fence"), Ok("stop"));
+    assert_eq!(action("--stop --mirror m --fence"), Err("--fence needs --now".to_owned()));
+    assert!(action("--stop --mirror m --now --fence --no-fence").is_err());
 }
 
 #[test]

@@ -175,6 +175,14 @@ pub struct TopicsAnswer {
     pub topics: Vec<String>,
 }
 
+/// The result of an attempt to reach the source of a link.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProbeAnswer {
+    /// Whether the source has not answered at all. A refusal is an answer.
+    pub is_silent: bool,
+}
+
 /// The broker has done what it was asked to do. Had it not, the response would have an error code.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Done {}

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::answers::{
     AdmitsAnswer, BrokersAnswer, Done, EndsAnswer, Login, LoginsAnswer, MirroredAnswer,
-    OriginsAnswer, PeersAnswer, Producer, SchemasAnswer, ShardsAnswer, SideAnswer, TopicsAnswer,
+    OriginsAnswer, PeersAnswer, ProbeAnswer, Producer, SchemasAnswer, ShardsAnswer, SideAnswer,
+    TopicsAnswer,
 };
 use super::link_sync::Part;
 use super::switch::{Stage, SwitchId};
@@ -35,6 +36,7 @@ pub enum Question {
     Schemas,
     Topics(TopicsQuestion),
     Offer(OfferQuestion),
+    Probe(ProbeQuestion),
 }
 
 /// Ties a question to its answer, so that the asker and the broker cannot disagree about it.
@@ -105,6 +107,10 @@ pub struct OfferQuestion {
     /// The advertised address of the broker that sends the offer.
     pub address: String,
 }
+
+/// Asks whether the source of the link with this name answers now.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProbeQuestion(pub String);
 
 impl TypedQuestion for SideQuestion {
     type Answer = SideAnswer;
@@ -223,6 +229,14 @@ impl TypedQuestion for OfferQuestion {
 
     fn to_question(&self) -> Question {
         Question::Offer(self.clone())
+    }
+}
+
+impl TypedQuestion for ProbeQuestion {
+    type Answer = ProbeAnswer;
+
+    fn to_question(&self) -> Question {
+        Question::Probe(self.clone())
     }
 }
 

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const SWITCH: &str = "switch";
 /// The entry by which a failover asks for the fencing of its source.
 pub const FENCE: &str = "fence";
+/// The entry by which a failover asks for the fencing of its source even if the mirror has stopped before.
+pub const FENCE_STOPPED: &str = "fence.stopped";
 /// How far the epochs of the cluster that takes over rise above those of the other one. Clients ignore a leader, and
 /// partitions a coordinator, whose epoch is lower than one that they know.
 pub const EPOCH_JUMP: i32 = 1_000;

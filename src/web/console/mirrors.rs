@@ -80,6 +80,13 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(json!({"mirrors": rows, "notes": notes}))
 }
 
+/// Chooses the failover of `topic`, which fences its source only if that is known to be silent.
+async fn failover_action(cluster: &mut Cluster, topic: &str) -> Result<Action, Fault> {
+    let stored = mirrors::stored(cluster, Some(topic)).await?;
+    let Some(described) = stored.first() else { return Ok(Action::Detach) };
+    Ok(mirrors::failover_action(cluster, &described.mirror.link).await?)
+}
+
 /// Changes a mirrored topic. No action here removes records: that needs the command line, which previews them.
 pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Value, Fault> {
     let action = match asked.action.as_str() {
@@ -87,7 +94,7 @@ pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Valu
         "resume" => Action::Resume,
         "recover" => Action::Recover,
         "stop" => Action::Stop,
-        "stop-now" => Action::StopNow,
+        "stop-now" => failover_action(cluster, &asked.topic).await?,
         other => return Err(Fault::wrong(format!("There is no action {other:?}."))),
     };
     mirrors::change(cluster, &asked.topic, action).await?;

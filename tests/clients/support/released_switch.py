@@ -94,7 +94,7 @@ def write(folder: Path) -> None:
         west.create_topic("failed-over", {}).produce(0, 2)
         east.operator.run("cluster-mirrors --start --mirror west --topics failed-over")
         await_copy(east, "failed-over", 2)
-        east.operator.run("cluster-mirrors --stop --now --mirror west --topics failed-over")
+        east.operator.run("cluster-mirrors --stop --now --fence --mirror west --topics failed-over")
         until("the west is fenced", lambda: handovers(east)["failed-over"] == "fenced")
         set_link(east, "--alter", "west", NOWHERE)
         set_link(west, "--alter", "east", NOWHERE)

@@ -263,10 +263,14 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
         ("Stopping and recovering", &[
             opt("--now",
                 "With --stop: fail over, without waiting for the source. Records that have not \
-                 arrived are lost."),
+                 arrived are lost. A source that answers goes on taking writes. A source that does \
+                 not answer is fenced when it returns, so that it refuses writes."),
+            opt("--fence",
+                "With --now: fence the source even if it answers. With --topics, this also fences \
+                 the source of mirrors that have stopped before."),
             opt("--no-fence",
-                "With --now: do not fence the source, so that it still accepts writes. Use this if \
-                 you made the copy for a test."),
+                "With --now: do not fence the source even if it does not answer. Use this if you \
+                 made the copy for a test."),
             opt("--timeout SECONDS",
                 "How many seconds to wait for --stop (default: 120) or --switch (default: 30). \
                  After the timeout, a stop continues in the cluster, and a switch is rolled back."),

@@ -15,7 +15,7 @@ const ACTIONS = {
   resume: ["Resume", "Records are copied again. A stop that still waits is cancelled."],
   recover: ["Recover", "Failed partitions try again."],
   stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
-  "stop-now": ["Fail over", "The topic accepts writes at once, and is fenced at the source. Records that have not arrived are lost, and open transactions are aborted."],
+  "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted. A source that does not answer is fenced when it returns."],
 };
 /** @type {Record<string, string[]>} */
 const BY_PHASE = {
