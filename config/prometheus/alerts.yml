@@ -393,6 +393,14 @@ groups:
           summary: "{{ $labels.instance }} reports a controller that is not a voter"
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
+      - alert: VltavaWritesAreFenced
+        expr: vltava_conditions{code="writes-fenced"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses producers, because another cluster has taken over their topics"
+          description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
+
       - alert: VltavaTenantRunsOut
         expr: vltava_conditions{code="tenant-fills"} > 0
         for: 2m

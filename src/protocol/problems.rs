@@ -87,6 +87,8 @@ pub enum Code {
     ReplicasDiffer,
     /// Readers of masked records wait for a schema that the registry lacks.
     SchemaAwaited,
+    /// Producers try to write to topics that are fenced, because another cluster takes their writes.
+    WritesFenced,
     /// The writer of a table fails, or has not caught up for long.
     TableBehind,
     /// A table lacks records of its topic, or has some that the topic has lost.
@@ -180,6 +182,7 @@ impl Code {
         Self::Unreadable,
         Self::ReplicasDiffer,
         Self::SchemaAwaited,
+        Self::WritesFenced,
         Self::TableBehind,
         Self::TableDiffers,
         Self::TableUnmasked,
@@ -239,6 +242,7 @@ impl Code {
             | Self::Unreadable
             | Self::ReplicasDiffer
             | Self::SchemaAwaited
+            | Self::WritesFenced
             | Self::TableBehind
             | Self::TableDiffers
             | Self::TableUnmasked

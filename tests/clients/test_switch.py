@@ -224,6 +224,8 @@ def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides:
             lambda: "has taken over 1 topic" in run(binary(), "cluster", "status", "-b", east.address).stdout,
         )
         assert not east.write("orders", 1, seconds=2) and west.write("orders", 8)
+        status = run(binary(), "cluster", "status", "-b", east.address)
+        assert status.returncode == 1 and "degraded" in status.stdout and "--unfence" in status.stdout
         assert "These topics take writes again: orders" in east.tool("cluster-mirrors --unfence --execute")
         assert east.write("orders", 1)
         east.link.configure("--create", SYNC)

@@ -65,6 +65,7 @@ mod deletion;
 mod directories;
 pub mod disk_health;
 pub mod expiry;
+pub mod fence_refusals;
 pub mod fitness;
 pub mod future_log;
 pub(crate) mod history;

@@ -19,6 +19,7 @@ use super::actor::relocation::Handover;
 use super::actor::{Exchange, ExchangeWork, PartitionActor, WithLog};
 use super::append::Append;
 use super::damage::Damage;
+use super::fence_refusals::FenceRefusals;
 use super::fitness::Fitness;
 use super::history::History;
 use super::machine::Machine;
@@ -88,6 +89,8 @@ pub struct Replica {
     pub(super) leadership_checks: AtomicUsize,
     /// Whether the topic's tenant has no disk space left on a broker with a replica.
     pub is_over_quota: AtomicBool,
+    /// When the topic's fence has refused producers.
+    pub fence_refusals: Mutex<FenceRefusals>,
 }
 
 impl Replica {
@@ -132,6 +135,7 @@ impl Replica {
             history: Mutex::default(),
             fitness: Fitness::default(),
             is_over_quota: AtomicBool::new(false),
+            fence_refusals: Mutex::default(),
             leadership_checks: AtomicUsize::new(0),
         }
     }

@@ -13,7 +13,7 @@ use vltava_metadata::{Image, support, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::problems::{Code, Problem};
-use vltava_protocol::types::{NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_replicas::partition::replica::Replica;
 use vltava_replicas::partition::status::{Cause, Status};
@@ -24,6 +24,9 @@ use vltava_runtime::together::together;
 
 /// The most partitions that one problem lists by name.
 const NAMED_MAX: usize = 3;
+
+/// For how long the fence of a planned switch may refuse producers before that is a problem.
+const SWITCH_REFUSALS_MAX_MS: Millis = 10_000;
 
 /// The timeout for reading a disk's free space.
 const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -89,6 +92,7 @@ pub fn beside_log_dirs(context: &Context) -> Vec<Problem> {
     problems.extend(losses(context));
     problems.extend(missing_records_problem(context));
     problems.extend(unreadable_problem(context));
+    problems.extend(fenced_writes_problem(context));
 
     // Readers of masked fields get no records while a record's schema is missing.
     for (partition, wait) in context.schemas.waits.lasting().into_iter().take(NAMED_MAX) {
@@ -169,6 +173,36 @@ fn missing_records_problem(context: &Context) -> Option<Problem> {
          the disk and restart this broker",
         logs.len(),
         list_names(logs)
+    )))
+}
+
+/// The problem that producers try to write to fenced topics, if any do. They get an error after
+/// which they retry until their records time out, and so cannot tell anybody the cause.
+fn fenced_writes_problem(context: &Context) -> Option<Problem> {
+    let image = context.image();
+    let now = context.clock.now();
+    let mut topics = Vec::new();
+    for (topic, fence) in switches::fences(&image) {
+        // The serial number 0 marks the fence of a failover, where every refusal counts.
+        let tolerated_ms = if fence.serial == 0 { 0 } else { SWITCH_REFUSALS_MAX_MS };
+        let refuses_producers = topic
+            .registrations()
+            .filter_map(|(id, _)| context.partitions.get(&id))
+            .filter_map(|replica| replica.fence_refusals.lock().lasted_ms(now))
+            .any(|lasted_ms| lasted_ms >= tolerated_ms);
+        if refuses_producers {
+            topics.push(topic.name.to_string());
+        }
+    }
+    if topics.is_empty() {
+        return None;
+    }
+
+    Some(Code::WritesFenced.problem(format!(
+        "producers are refused by a fence (docs/join/switching.md): {}. Move them to the cluster that \
+         has taken over, or finish the switch. If this cluster is to take the writes, run `vltava \
+         cluster-mirrors --unfence --execute`",
+        list_names(topics)
     )))
 }
 

@@ -272,6 +272,7 @@ tests:
       - {series: 'vltava_conditions{code="disk-fills"}', values: "1x40"}
       - {series: 'vltava_conditions{code="disk-full"}', values: "1x40"}
       - {series: 'vltava_conditions{code="controller-without-vote"}', values: "1x40"}
+      - {series: 'vltava_conditions{code="writes-fenced"}', values: "1x40"}
       - {series: 'vltava_conditions{code="tenant-fills"}', values: "1x40"}
       - {series: 'vltava_conditions{code="group-stuck"}', values: "1x40"}
       - {series: 'vltava_conditions{code="object-store"}', values: "1x40"}
@@ -283,6 +284,7 @@ tests:
           - {labels: '{alertname="VltavaNewConnectionsFail"}', value: 1}
           - {labels: '{alertname="VltavaNodeRunsOut"}', value: 1}
           - {labels: '{alertname="VltavaControllerHasNoVote"}', value: 1}
+          - {labels: '{alertname="VltavaWritesAreFenced"}', value: 1}
           - {labels: '{alertname="VltavaTenantRunsOut"}', value: 1}
           - {labels: '{alertname="VltavaNodeFails"}', value: 1}
           - {labels: '{alertname="VltavaGroupNeedsHelp"}', value: 1}

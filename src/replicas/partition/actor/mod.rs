@@ -218,7 +218,7 @@ impl PartitionActor {
         let mut verifications = Vec::new();
         let gate = AppendGate::new(&self.spec.replica, log, may_lead);
         for append in appends {
-            let Some(append) = gate.pass_or_refuse(append, log) else { continue };
+            let Some(append) = gate.pass_or_refuse(append, log, now) else { continue };
             // `admit` keeps an append that begins a transaction until the coordinator has verified
             // it (KIP-890). The requests for that are sent at the end of this function.
             match self.verifying.admit(append, log, now) {
@@ -299,13 +299,18 @@ impl<'a> AppendGate<'a> {
 
     /// Returns `append` if it may be written. Otherwise answers it with an error.
     #[inline]
-    fn pass_or_refuse(&self, append: Append, log: &Log) -> Option<Append> {
+    fn pass_or_refuse(&self, append: Append, log: &Log, now: Millis) -> Option<Append> {
         // Checked now, because the leadership may have changed while the append waited.
         if let Err(code) = self.replica.check_leader(append.leader_epoch) {
             append.refuse(code);
             return None;
         }
-        if !self.may_lead || (self.is_fenced && append.origin == Origin::Client) {
+        if !self.may_lead {
+            append.refuse(ErrorCode::NotLeaderOrFollower);
+            return None;
+        }
+        if self.is_fenced && append.origin == Origin::Client {
+            self.replica.fence_refusals.lock().note(now);
             append.refuse(ErrorCode::NotLeaderOrFollower);
             return None;
         }
