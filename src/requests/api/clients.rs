@@ -169,7 +169,9 @@ impl Clients {
         let usage = session.usage.get_or_init(|| self.connect(session));
         let is_vltava =
             session.software.get().is_some_and(|(name, _)| vltava_client::identity::is_own(name));
-        if is_vltava {
+        // A connection on which a broker acts for a user, as for the owner of a link or in the
+        // console, has no login of that user, and stays here in a switch.
+        if is_vltava || session.is_on_behalf {
             return;
         }
         let mechanism = if session.principal().is_by_token() {
