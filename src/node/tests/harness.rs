@@ -252,6 +252,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         is_on_behalf: false,
         watched: Default::default(),
         usage: Default::default(),
+        first_refusal_at: Default::default(),
         search: Default::default(),
         offer: Default::default(),
     })

@@ -126,6 +126,8 @@ pub struct Session {
     pub watched: Weak<tokio::net::TcpStream>,
     /// The client's counters for `vltava clients`. Set at the first request after the login.
     pub usage: OnceLock<Connected>,
+    /// The monotonic time of the first request that was refused because the clients have moved to another cluster.
+    pub first_refusal_at: OnceLock<Millis>,
     /// The client's search for a coordinator, in a cluster that has taken part in a switch.
     pub search: Mutex<super::moved::Search>,
     /// The mirror link that takes the connection over after the current response, and the address

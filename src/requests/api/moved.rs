@@ -35,6 +35,8 @@ use vltava_protocol::wire::messages::offset_for_leader_epoch::{
 
 /// The longest wait for the other cluster. After it the connection is closed, and the client tries again.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// For how long after its first refusal the connection of a client without a name stays open.
+const METADATA_GRACE_MS: Millis = 1_000;
 /// A client that has just started may ask for its coordinator several times within this time.
 const SEARCH_MIN_MS: Millis = 1_500;
 /// The longest pause within a search for a coordinator, and the time that a client gets to connect to the right one.
@@ -105,13 +107,29 @@ pub(super) fn redirect_to_successor(
         // This only borrows the code that builds error responses for the faults of tests.
         _ => injected::refuse_whole(call, reader, code)?,
     };
-    // Most clients keep a connection when its node id gets another address, so it is closed for
-    // them. librdkafka reconnects by itself, and kcat would exit if its connection were closed.
     let answer = match answer {
-        Answer::Frame(outgoing) if !is_librdkafka(software) => Answer::Last(outgoing),
+        Answer::Frame(outgoing) if should_close(call, software) => Answer::Last(outgoing),
         answer => answer,
     };
     Ok(Some(Box::pin(std::future::ready(answer))))
+}
+
+/// Whether the connection is closed behind a refusal. Most clients need that, because they keep a
+/// connection when its node id gets another address.
+fn should_close(call: &Call, software: &str) -> bool {
+    // librdkafka reconnects by itself, and kcat would exit if its connection were closed.
+    if is_librdkafka(software) {
+        return false;
+    }
+    if !software.is_empty() {
+        return true;
+    }
+
+    // KafkaJS, which does not name itself, asks for metadata on the connection of the refusal. If
+    // that is closed, it writes to this cluster again, for ever. So it gets the time to ask.
+    let now = call.context.clock.monotonic();
+    let first_refusal_at = *call.session.first_refusal_at.get_or_init(|| now);
+    now - first_refusal_at >= METADATA_GRACE_MS
 }
 
 /// Refuses each partition of an OffsetForLeaderEpoch request. If the connection were only closed,

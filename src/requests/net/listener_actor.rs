@@ -413,6 +413,7 @@ fn session(spec: &ListenerSpec, peer: SocketAddr, authentication: Authentication
         successor: OnceLock::new(),
         is_on_behalf: false,
         usage: OnceLock::new(),
+        first_refusal_at: Default::default(),
         search: Default::default(),
         offer: OnceLock::new(),
         watched: Default::default(),

@@ -121,6 +121,7 @@ pub(in crate::api) fn session(
         is_on_behalf: false,
         watched: call.session.watched.clone(),
         usage: Default::default(),
+        first_refusal_at: Default::default(),
         search: Default::default(),
         offer: Default::default(),
     })
