@@ -3,6 +3,7 @@
 use vltava_client::admin::settings::{Scope, TOPIC, describe_request};
 use vltava_config::LogConfig;
 use vltava_protocol::mirrors::link::Link;
+use vltava_protocol::mirrors::vendors::kafka_value;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResponse,
@@ -49,7 +50,10 @@ impl Retention {
     /// Parses the retention settings from a DescribeConfigs response; none if it lacks one.
     pub(super) fn from_response(response: DescribeConfigsResponse) -> Option<Self> {
         let configs = response.results.into_iter().find(|result| result.error_code == 0)?.configs;
-        let text = |key: &str| configs.iter().find(|config| config.name == key)?.value.as_deref();
+        let text = |key: &str| {
+            let reported = configs.iter().find(|config| config.name == key)?.value.as_deref()?;
+            Some(kafka_value(key, reported))
+        };
         let number = |key: &str| text(key)?.trim().parse().ok();
         Some(Self {
             deletes: text(POLICY)?.contains("delete"),
@@ -87,6 +91,9 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use vltava_protocol::wire::messages::describe_configs::{
+        DescribeConfigsResourceResult, DescribeConfigsResult,
+    };
 
     const WEEK: Retention =
         Retention { deletes: true, compacts: false, ms: 7, bytes: -1, tombstones_ms: 1 };
@@ -105,6 +112,21 @@ mod tests {
         assert!(WEEK.keeps_less(Retention { deletes: false, ..WEEK }));
         assert!(WEEK.explains(8, 0) && !WEEK.explains(7, 100) && small.explains(0, 5));
         assert!(!for_ever.explains(Millis::MAX, 100));
+    }
+
+    #[test]
+    fn a_source_that_keeps_tombstones_for_ever_is_understood() {
+        let reported = [(POLICY, "compact"), (MS, "-1"), (BYTES, "-1"), (TOMBSTONES_MS, "-1")];
+        let configs = reported.map(|(name, value)| DescribeConfigsResourceResult {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+            ..Default::default()
+        });
+        let result = DescribeConfigsResult { configs: configs.into(), ..Default::default() };
+        let response = DescribeConfigsResponse { results: vec![result], ..Default::default() };
+
+        let retention = Retention::from_response(response).expect("it has all four settings");
+        assert_eq!(retention.tombstones_ms, Millis::MAX);
     }
 
     #[test]

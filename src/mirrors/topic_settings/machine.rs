@@ -16,6 +16,7 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, EXCEPT, KEY_TAG, KEY_TYPE, MASKED_TAGS, PSEUDONYM_TAGS};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::{Filter, Link};
+use vltava_protocol::mirrors::vendors::kafka_value;
 use vltava_protocol::types::list_items;
 
 /// The settings that decide which records are retained.
@@ -80,7 +81,7 @@ pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
     wider.to_owned()
 }
 
-/// Converts the topic settings of older Kafka releases to their current form.
+/// Converts the topic settings of older Kafka releases, and of other vendors, to Kafka's current form.
 pub(super) fn modernize(theirs: &mut Theirs) {
     if let Some(difference) = theirs.remove(TIMESTAMP_DIFFERENCE) {
         for key in TIMESTAMP_LIMITS {
@@ -89,10 +90,8 @@ pub(super) fn modernize(theirs: &mut Theirs) {
             }
         }
     }
-    if let Some(retention) =
-        theirs.get_mut("retention.ms").filter(|setting| setting.value.starts_with('-'))
-    {
-        "-1".clone_into(&mut retention.value);
+    for (key, setting) in theirs {
+        setting.value = kafka_value(key, &setting.value);
     }
 }
 

@@ -12,6 +12,7 @@ use vltava_client::{ClientError, Cluster, admin};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
+use vltava_protocol::mirrors::vendors::kafka_value;
 use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
 use vltava_security::vocabulary::{Operation, ResourceType, spelled};
 
@@ -152,7 +153,10 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
 
     // The compared settings, and those that switch on schema validation or object storage.
     let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
-    for (name, settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await? {
+    for (name, mut settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await? {
+        for (key, value) in &mut settings {
+            *value = kafka_value(key, value);
+        }
         topics.entry(name).and_modify(|topic| topic.settings = settings);
     }
     Ok(topics)

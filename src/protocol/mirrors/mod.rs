@@ -10,6 +10,7 @@ pub mod link_sync;
 pub mod questions;
 pub mod state;
 pub mod switch;
+pub mod vendors;
 
 use crate::extensions::mirror_resource::{LINK, SWITCH};
 use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
