@@ -235,6 +235,31 @@ def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides:
     until("nothing is due", lambda: east.check().returncode == 0)
 
 
+def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
+    east, west = sides
+    groups = ["tried", "reset", "deleted", "only-here"]
+
+    def offsets() -> list[int]:
+        return [max(west.committed(group, "orders", 1)[0], -1) for group in groups]
+
+    for group in groups[:3]:
+        east.commit(group, "orders", 6)
+    until("the offsets arrive", lambda: offsets() == [6, 6, 6, -1])
+    west.commit("tried", "orders", 9)
+    west.commit("only-here", "orders", 9)
+    # The sync forgets in a restart which offsets it has written.
+    west.node.kill()
+    east.commit("reset", "orders", 2)
+    east.tool("consumer-groups --delete --group deleted")
+    west.start()
+    until("the reset arrives", lambda: offsets() == [9, 2, 6, 9])
+    west.link.until("orders", "it has caught up", lambda found: found[0]["lag"] == 0)
+
+    done = west.switch()
+    assert done.returncode == 0 and "tried (3)" in done.stdout and "deleted, only-here" in done.stdout, done
+    assert offsets() == [6, 2, -1, 9]
+
+
 def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
     east, west = sides
     east.create("payments", 1)

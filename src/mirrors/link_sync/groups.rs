@@ -12,14 +12,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::coordinators::{self, Listed, Offsets, Wanted, WriteOutcome};
+use super::coordinators::{self, Listed, Offsets, OffsetsByGroup, Wanted, WriteOutcome};
 use super::fence::{Fence, is_current};
 use super::machine::{self, Arrived, Ceiling, Written};
 use super::{
     BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, name_at_source,
 };
 use crate::leading;
-use vltava_client::{Cluster, offsets};
+use vltava_client::Cluster;
+use vltava_client::offsets::{self, Committed};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::collect::CollectMap;
@@ -373,14 +374,14 @@ pub(super) async fn copy(
 /// here (`ours`). Offsets that are equal already are noted in `copied_offsets`, as copies.
 ///
 /// An offset that is only a copy follows the source backwards too, while one that a local consumer
-/// has committed only moves forwards. `has_handed_over` says that a switch has moved this cluster's
-/// clients to the source: all local offsets then count as copies.
+/// has committed only moves forwards. `known_copies` are those of `ours` that count as copies
+/// although the sync may not remember writing them.
 fn offset_changes(
     scope: &Scope<'_>,
     group: &str,
-    theirs: Offsets,
+    theirs: &Offsets,
     ours: &Offsets,
-    has_handed_over: bool,
+    known_copies: &BTreeSet<TopicPartition>,
     copied_offsets: &mut Written,
 ) -> Offsets {
     let mut changes = Offsets::new();
@@ -399,16 +400,117 @@ fn offset_changes(
             continue;
         }
 
-        let is_copy = (last_copied == our_offset && !scope.are_own_topics) || has_handed_over;
+        let is_remembered = last_copied == our_offset && !scope.are_own_topics;
+        let is_copy = is_remembered || known_copies.contains(&partition);
         // The new offset is limited to the records that have arrived here.
-        if let Some(next) = machine::offset_to_commit(&their_offset, our_offset, is_copy, *arrived)
-        {
+        if let Some(next) = machine::offset_to_commit(their_offset, our_offset, is_copy, *arrived) {
             changes.insert(partition, next);
         } else if our_offset == Some(their_offset.offset) {
             copied_offsets.set(group, &partition, generation, their_offset.offset);
         }
     }
     changes
+}
+
+/// Finds, for each group, those of its offsets here (`ours`) that are only copies of the source's.
+///
+/// A copy carries the mark of its origin, which outlasts a restart of the sync. Reading the marks
+/// takes another request, so only groups that are ahead of the source are asked about.
+async fn known_copies(
+    round: &mut Round<'_>,
+    scope: &Scope<'_>,
+    wanted: Wanted<'_>,
+    theirs: &BTreeMap<String, Offsets>,
+    ours: &OffsetsByGroup,
+) -> Result<BTreeMap<String, BTreeSet<TopicPartition>>, String> {
+    let mut copies = BTreeMap::new();
+    for (group, offsets) in ours {
+        let (Ok(offsets), Some(their_offsets)) = (offsets, theirs.get(group)) else { continue };
+        let is_ahead = |(partition, committed): &(&TopicPartition, &Committed)| {
+            let Some(mirrored) = scope.topics.get(partition.topic.as_str()) else { return false };
+            let at_source = TopicPartition::new(name_at_source(mirrored), partition.partition);
+            their_offsets.get(&at_source).is_none_or(|theirs| theirs.offset < committed.offset)
+        };
+        let ahead: BTreeSet<_> =
+            offsets.iter().filter(is_ahead).map(|(partition, _)| partition.clone()).collect();
+        if !ahead.is_empty() {
+            copies.insert(group.clone(), ahead);
+        }
+    }
+
+    // Once a switch has moved this cluster's clients to the source, all offsets here follow the
+    // source's. But the switch back removes copies without an original, so it needs the marks.
+    let has_handed_over = round.has_handed_over();
+    if has_handed_over && round.occasion != RoundReason::GracefulStop {
+        return Ok(copies);
+    }
+    // In this cluster's own topics, the source has no say in moving an offset backwards.
+    if scope.are_own_topics {
+        return Ok(BTreeMap::new());
+    }
+
+    // What remains when the copies are left out was committed in this cluster.
+    let names: Vec<_> = copies.keys().cloned().collect();
+    let without_copies = Wanted { except: Some(scope.origin), ..wanted };
+    let local = coordinators::read(&mut round.here, &names, without_copies).await;
+    for (group, offsets) in local.map_err(in_this_cluster)? {
+        let offsets = offsets.map_err(|error| format!("'{group}': {}", in_this_cluster(error)))?;
+        if let Some(ahead) = copies.get_mut(&group) {
+            let follows_source = |partition: &TopicPartition| {
+                has_handed_over
+                    && theirs.get(&group).is_some_and(|theirs| theirs.contains_key(partition))
+            };
+            ahead.retain(|partition| !offsets.contains_key(partition) || follows_source(partition));
+        }
+    }
+    Ok(copies)
+}
+
+/// Commits the `rewinds` that a group needs before a switch brings its consumers here.
+async fn hand_over(
+    round: &mut Round<'_>,
+    scope: &Scope<'_>,
+    kind: coordinators::Kind,
+    group: &str,
+    mut rewinds: Offsets,
+) -> Ended {
+    drop_offsets_of_changed_topics(round.context, &mut round.fence, &scope.topics, &mut rewinds)
+        .await?;
+    if rewinds.is_empty() {
+        return Ok(());
+    }
+
+    match coordinators::write(&mut round.here, kind, group, &rewinds, Some(scope.origin)).await {
+        Ok(WriteOutcome::Done) => round.outcome.copied += 1,
+        // The group's consumers have moved here before the switch, so its progress is real.
+        Ok(WriteOutcome::GroupInUse) => round.outcome.skipped += 1,
+        Err(error) => round.fail(group, in_this_cluster(error)),
+    }
+    Ok(())
+}
+
+/// Reads the offsets of the groups `names` at the source. A group that cannot be read is noted as a
+/// problem of the round, and left out.
+async fn read_at_source(
+    round: &mut Round<'_>,
+    scope: &Scope<'_>,
+    names: &[String],
+    wanted: Wanted<'_>,
+) -> Result<BTreeMap<String, Offsets>, String> {
+    // The source knows the topics by its own names.
+    let topics = &scope.local_names.keys().cloned().collect();
+    let found = coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await;
+
+    let mut offsets_by_group = BTreeMap::new();
+    for (group, offsets) in found.map_err(at_source)? {
+        match offsets {
+            Ok(offsets) => {
+                offsets_by_group.insert(group, offsets);
+            }
+            Err(error) => round.fail(&group, at_source(error)),
+        }
+    }
+    Ok(offsets_by_group)
 }
 
 /// Syncs the offsets of the groups `names`: reads them in both clusters, and commits those that
@@ -420,28 +522,22 @@ async fn copy_groups(
     wanted: Wanted<'_>,
     copied_offsets: &mut Written,
 ) -> Ended {
-    // The source knows the topics by its own names.
-    let topics = &scope.local_names.keys().cloned().collect();
-    let found = coordinators::read(&mut round.source, names, Wanted { topics, ..wanted }).await;
-    let mut theirs = BTreeMap::new();
-    for (group, offsets) in found.map_err(at_source)? {
-        match offsets {
-            Ok(offsets) if offsets.is_empty() => {}
-            Ok(offsets) => {
-                theirs.insert(group, offsets);
-            }
-            Err(error) => round.fail(&group, at_source(error)),
-        }
-    }
+    let switch =
+        switches::arriving(&round.context.image(), &round.link.name).map(|(_, switch)| switch);
+    let moves_clients = switch.is_some_and(|switch| switch.terms.moves_clients);
+    let hands_over =
+        moves_clients && round.occasion == RoundReason::GracefulStop && !scope.are_own_topics;
+
+    let mut theirs = read_at_source(round, scope, names, wanted).await?;
+    // A group without offsets at the source matters only if its copies here must be removed.
+    theirs.retain(|_, offsets| hands_over || !offsets.is_empty());
 
     let names: Vec<String> = theirs.keys().cloned().collect();
     let ours = coordinators::read(&mut round.here, &names, Wanted { except: None, ..wanted })
         .await
         .map_err(in_this_cluster)?;
 
-    let has_handed_over = round.has_handed_over();
-    let switch =
-        switches::arriving(&round.context.image(), &round.link.name).map(|(_, switch)| switch);
+    let mut known_copies = known_copies(round, scope, wanted, &theirs, &ours).await?;
     for (group, ours) in ours {
         round.outcome.seen += 1;
         let ours = match ours {
@@ -453,8 +549,13 @@ async fn copy_groups(
         };
 
         let theirs = theirs.remove(&group).unwrap_or_default();
-        let mut changes =
-            offset_changes(scope, &group, theirs, &ours, has_handed_over, copied_offsets);
+        let copies = known_copies.remove(&group).unwrap_or_default();
+        if hands_over {
+            let rewinds = machine::rewinds_for_switch(&theirs, &ours, &copies, &scope.arrived);
+            hand_over(round, scope, wanted.kind, &group, rewinds).await?;
+        }
+
+        let mut changes = offset_changes(scope, &group, &theirs, &ours, &copies, copied_offsets);
         if !scope.are_own_topics {
             // Drop the offsets of topics that have stopped being mirrored since the round began.
             drop_offsets_of_changed_topics(
@@ -486,9 +587,7 @@ async fn copy_groups(
             }
             // The group has members here. That is an error only if a switch is about to move the
             // source's consumers, which need their offsets.
-            Ok(WriteOutcome::GroupInUse)
-                if switch.as_ref().is_some_and(|switch| switch.terms.moves_clients) =>
-            {
+            Ok(WriteOutcome::GroupInUse) if moves_clients => {
                 round.fail(
                     &group,
                     "It has members in this cluster too, so it cannot get the source's \

@@ -1,6 +1,6 @@
 //! The comparisons of the mirror sync: which offsets, ACLs and quotas must change here. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use vltava_client::offsets::Committed;
@@ -50,6 +50,38 @@ pub(super) fn offset_to_commit(
     let is_valid = offset == theirs.offset && theirs.leader_epoch < arrived.leader_epoch;
     let leader_epoch = if is_valid { theirs.leader_epoch } else { NONE };
     Some(Committed { offset, leader_epoch, metadata: theirs.metadata.clone() })
+}
+
+/// The offsets that a group must give up before a switch brings its consumers here, beyond what
+/// [`offset_to_commit`] changes in every round. Its consumers would otherwise skip records.
+///
+/// * Progress that was made only here, as by a trial of the application, goes back to the source's.
+/// * One of the `copies` whose original has been deleted becomes −1, which clients read as no offset.
+///
+/// An offset that was committed here, and that the source does not have, belongs to a group of this
+/// cluster, and stays.
+pub(super) fn rewinds_for_switch(
+    theirs: &BTreeMap<TopicPartition, Committed>,
+    ours: &BTreeMap<TopicPartition, Committed>,
+    copies: &BTreeSet<TopicPartition>,
+    arrived: &BTreeMap<TopicPartition, Arrived>,
+) -> BTreeMap<TopicPartition, Committed> {
+    let mut rewinds = BTreeMap::new();
+    for (partition, committed) in ours {
+        let Some(arrived) = arrived.get(partition) else { continue };
+        let is_copy = copies.contains(partition);
+        let rewind = match theirs.get(partition) {
+            Some(theirs) if !is_copy && theirs.offset < committed.offset => {
+                offset_to_commit(theirs, None, is_copy, *arrived)
+            }
+            None if is_copy => {
+                Some(Committed { offset: -1, leader_epoch: NONE, metadata: String::new() })
+            }
+            _ => None,
+        };
+        rewinds.extend(rewind.map(|rewind| (partition.clone(), rewind)));
+    }
+    rewinds
 }
 
 /// The limit for a group's committed offset: beyond it the log has other records than the group may have read.
@@ -203,6 +235,21 @@ mod tests {
         assert_eq!(next(at(7, 4), Some(8), false), None);
         assert_eq!(next(at(7, 4), Some(8), true), Some(at(7, 4)));
         assert_eq!(next(at(20, 4), Some(12), true), None);
+    }
+
+    #[test]
+    fn a_switch_takes_back_trials_and_copies_of_deleted_offsets() {
+        let [tried, deleted, local, equal] =
+            [0, 1, 2, 3].map(|index| TopicPartition::new("t", index));
+        let theirs = [(tried.clone(), at(4, 1)), (equal.clone(), at(9, 1))].into();
+        let ours = [&tried, &deleted, &local, &equal].map(|place| (place.clone(), at(9, 1))).into();
+        let arrived = [&tried, &deleted, &local, &equal]
+            .map(|place| (place.clone(), Arrived { end: 10, leader_epoch: 5 }))
+            .into();
+
+        let rewinds = rewinds_for_switch(&theirs, &ours, &[deleted.clone()].into(), &arrived);
+        let offsets: Vec<_> = rewinds.into_iter().map(|(place, to)| (place, to.offset)).collect();
+        assert_eq!(offsets, [(tried, 4), (deleted, -1)]);
     }
 
     #[test]

@@ -104,8 +104,9 @@ pub(super) fn judge(
     let mut notes = Notes::default();
     let running: Vec<_> =
         mirrors.iter().filter(|described| described.mirror.phase != Phase::Stopped).collect();
-    let mut shared_topics: BTreeSet<_> =
+    let running_topics: BTreeSet<_> =
         running.iter().map(|described| described.topic.as_str()).collect();
+    let mut shared_topics = running_topics.clone();
     // The topics that the source mirrors from the destination are in both clusters too, and a
     // consumer group that moves needs its offsets in them.
     if !running.is_empty() {
@@ -140,6 +141,7 @@ pub(super) fn judge(
         notes.both("groups", &source.groups, &destination.groups)
     {
         compare_groups(&mut notes, in_source, in_destination, &shared_topics);
+        check_groups_ahead(&mut notes, in_source, in_destination, &running_topics);
     }
     compare_rights(&mut notes, source, destination, accepted);
     compare_registries(&mut notes, source, destination);
@@ -449,6 +451,43 @@ fn compare_groups(
             let cause = "these groups would read this many records again";
             let next = "lower mirror.sync.interval.ms; a graceful stop copies the last offsets";
             notes.add(Difference, "groups", format!("{group} ({read_again})"), cause, next);
+        }
+    }
+}
+
+/// Notes the consumer groups that are further in `mirrored` topics at the destination than at the
+/// source, so that consumers that move would skip records.
+fn check_groups_ahead(
+    notes: &mut Notes,
+    in_source: &Groups,
+    in_destination: &Groups,
+    mirrored: &BTreeSet<&str>,
+) {
+    for (group, offsets) in in_destination {
+        let mut is_only_here = false;
+        let mut skipped = 0_i64;
+        for (partition, offset) in offsets {
+            if *offset < 0 || !mirrored.contains(partition.topic.as_str()) {
+                continue;
+            }
+            match in_source.get(group).and_then(|offsets| offsets.get(partition)) {
+                Some(original) => {
+                    skipped = skipped.saturating_add(offset.saturating_sub(*original).max(0));
+                }
+                None => is_only_here = true,
+            }
+        }
+
+        if skipped > 0 {
+            let cause = "these groups are ahead here by this many records, which a failover would skip";
+            let next = "a switch gives them the source's offsets, unless they have members here or are in \
+                        mirror.groups.exclude";
+            notes.add(Difference, "offsets", format!("{group} ({skipped})"), cause, next);
+        }
+        if is_only_here {
+            let cause = "these groups have offsets here that the source does not have";
+            let next = "a switch removes those that are copies; delete the others if they are left from a trial";
+            notes.add(Difference, "offsets", group, cause, next);
         }
     }
 }

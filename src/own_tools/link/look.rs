@@ -177,6 +177,25 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
     Ok(groups)
 }
 
+/// Reads the offsets of the `source` again, if some of them are behind those of the `destination`.
+/// The source was read first, and the sync may since have copied newer offsets of running groups.
+pub(super) async fn refresh_offsets(cluster: &mut Cluster, source: &mut Side, destination: &Side) {
+    let (Ok(in_source), Ok(in_destination)) = (&mut source.groups, &destination.groups) else {
+        return;
+    };
+    for (group, offsets) in in_source {
+        let Some(copies) = in_destination.get(group) else { continue };
+        let is_behind = offsets
+            .iter()
+            .any(|(partition, offset)| copies.get(partition).is_some_and(|copy| copy > offset));
+        if is_behind && let Ok(newer) = committed(cluster, group, None).await {
+            for (partition, commit) in newer {
+                offsets.entry(partition).and_modify(|offset| *offset = commit.offset);
+            }
+        }
+    }
+}
+
 async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientError> {
     let portable = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
     let Some(described) = admin::acls::all(cluster).await? else { return Ok(None) };

@@ -86,6 +86,7 @@ pub(super) async fn findings(
 ) -> Result<(Findings, bool), Failure> {
     let mut source = look::side(source_cluster).await.map_err(at_source)?;
     let mut destination = look::side(cluster).await?;
+    look::refresh_offsets(source_cluster, &mut source, &destination).await;
 
     // The schemas are compared only if the options name the registries of both clusters.
     let source_registry = registry_properties(parsed, "source-registry", "source-config")?;

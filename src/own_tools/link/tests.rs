@@ -97,6 +97,9 @@ fn each_fault_of_the_destination_is_found() {
     assert_eq!(planted(|it| topic(it).partitions = 0), [(Obstacle, "partitions")]);
     assert_eq!(planted(|it| it.groups = Ok(Groups::new())), [(Obstacle, "groups")]);
     assert_eq!(planted(|it| it.groups = Ok(offsets(2))), [(Difference, "groups")]);
+    assert_eq!(planted(|it| it.groups = Ok(offsets(7))), [(Difference, "offsets")]);
+    let without_groups = Side { groups: Ok(Groups::new()), ..side() };
+    assert_eq!(found(&without_groups, &side(), level()), [(Difference, "offsets")]);
     assert_eq!(planted(|it| it.acls = Ok(Some([].into()))), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Ok(None)), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Err("denied".to_owned())), [(Unchecked, "acls")]);
