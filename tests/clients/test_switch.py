@@ -129,6 +129,7 @@ def test_members_that_commit_nothing_find_a_new_coordinator_with_the_old_node_id
 
         until("both have joined", lambda: are_members(east))
         assert (done := west.switch()).returncode == 0, done
+        assert "classic, consumer: their members have partitions without a committed offset" in done.stdout
         until("both have joined the new cluster", lambda: are_members(west))
     with closing(Connection(east.node.port)) as connection:
         asked = {"topics": [{"topic": "orders", "partitions": [{"partition": 0}]}]}

@@ -11,12 +11,15 @@ use crate::command::{Failure, counted};
 use crate::link;
 use crate::mirrors::{SPREAD_MAX, properties};
 use crate::takeover::check::report::{Findings, Level, Report, list_some};
-use vltava_client::Cluster;
+use vltava_client::admin::groups;
 use vltava_client::admin::settings::{self, GROUP, Scope};
 use vltava_client::admin::transactions::find_by_producer_ids;
 use vltava_client::mirrors::questions::{self, ask_all};
+use vltava_client::offsets::committed;
+use vltava_client::{ClientError, Cluster};
 use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{self, Order, Sides};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
 use vltava_protocol::mirrors::questions::{AdmitsQuestion, LoginsQuestion, PeersQuestion};
 use vltava_protocol::mirrors::switch::Terms;
@@ -88,6 +91,7 @@ pub(super) async fn make(
     if !is_partial_on_purpose {
         judge_clients(&mut findings, source, destination, &order.terms).await?;
         judge_group_settings(&mut findings, source, destination).await?;
+        judge_members(&mut findings, source).await.map_err(link::at_source)?;
     }
 
     let from = source.bootstrap().join(",");
@@ -306,6 +310,42 @@ async fn judge_clients(
             "clients of the schema registry",
             cause,
             "register new schemas at this cluster's address",
+        );
+    }
+    Ok(())
+}
+
+/// Names the consumer groups whose members have partitions without a committed offset. A member
+/// joins anew after the switch, and then has only `auto.offset.reset` to find its position there.
+///
+/// The switch cannot commit a position for it, because the broker does not know how far the member
+/// has processed the records.
+async fn judge_members(findings: &mut Findings, source: &mut Cluster) -> Result<(), ClientError> {
+    let mut uncommitted = Vec::new();
+    for listed in groups::every_group(source).await? {
+        if listed.protocol_type != "consumer" || listed.group_state == "Empty" {
+            continue;
+        }
+        let group = match groups::describe_group(source, &listed.group_id).await {
+            // The group has been deleted since it was listed.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
+            described => described?,
+        };
+
+        let offsets = committed(source, &group.name, None).await?;
+        let mut assigned = group.members.iter().flat_map(groups::Member::partitions);
+        if assigned.any(|partition| !offsets.contains_key(&partition)) {
+            uncommitted.push(group.name);
+        }
+    }
+
+    if !uncommitted.is_empty() {
+        findings.difference(
+            "offsets",
+            list_some(uncommitted),
+            "their members have partitions without a committed offset: with auto.offset.reset=latest they skip \
+             the records that arrive while they join again",
+            "let them commit for all their partitions, or pause the producers for the switch",
         );
     }
     Ok(())
