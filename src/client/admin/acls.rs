@@ -1,12 +1,14 @@
 //! Describes, creates and deletes ACLs.
 
+use std::time::Duration;
+
 use super::settings::{self, BROKER};
 use crate::{ClientError, Cluster};
 use vltava_protocol::acl::{Acl, tag_resource};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
 use vltava_protocol::wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
-use vltava_protocol::wire::messages::describe_acls::DescribeAclsRequest;
+use vltava_protocol::wire::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 
 /// The number that matches every resource type, pattern type, operation or permission.
@@ -43,7 +45,26 @@ pub fn filter(codes: [i8; 4], texts: [Option<String>; 3]) -> Filter {
 
 /// The ACLs that match `filter`.
 pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>, ClientError> {
-    let request = DescribeAclsRequest {
+    Ok(listed(cluster.call(&describe_request(filter)).await?))
+}
+
+/// All ACLs, as each broker of the cluster knows them. Fails unless every broker answers within `limit`.
+pub async fn at_each_broker(
+    cluster: &mut Cluster,
+    limit: Duration,
+) -> Result<Vec<Vec<Acl>>, ClientError> {
+    let ids = cluster.node_ids().await?;
+    let mut lists = Vec::new();
+    for (_, response) in cluster.ask_each(&ids, &describe_request(any()), limit).await {
+        let response = response?;
+        ClientError::check(response.error_code, response.error_message.clone())?;
+        lists.push(listed(response));
+    }
+    Ok(lists)
+}
+
+fn describe_request(filter: Filter) -> DescribeAclsRequest {
+    DescribeAclsRequest {
         resource_type_filter: filter.resource_type_filter,
         resource_name_filter: filter.resource_name_filter,
         pattern_type_filter: filter.pattern_type_filter,
@@ -52,16 +73,19 @@ pub async fn describe(cluster: &mut Cluster, filter: Filter) -> Result<Vec<Acl>,
         operation: filter.operation,
         permission_type: filter.permission_type,
         ..Default::default()
-    };
+    }
+}
+
+fn listed(response: DescribeAclsResponse) -> Vec<Acl> {
     let mut acls = Vec::new();
-    for resource in cluster.call(&request).await?.resources {
+    for resource in response.resources {
         acls.extend(resource.acls.into_iter().map(|acl| {
             let codes =
                 [resource.resource_type, resource.pattern_type, acl.operation, acl.permission_type];
             Acl::new(codes, [resource.resource_name.clone(), acl.principal, acl.host])
         }));
     }
-    Ok(acls)
+    acls
 }
 
 /// Whether Open Policy Agent decides in the place of ACLs. Fails if the brokers do not show their settings.

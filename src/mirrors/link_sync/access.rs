@@ -6,8 +6,9 @@
 //! stores the membership in a role as an ACL too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::{BATCH, Ended, Round, at_source, in_this_cluster, machine};
+use super::{BATCH, Ended, Round, RoundReason, at_source, in_this_cluster, machine};
 use vltava_client::admin::acls;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::settings::{self, BROKER};
@@ -23,6 +24,8 @@ use vltava_protocol::principal::{ROLE, is_group_or_role};
 const DENY: i8 = 2;
 /// The most pairs of an ALLOW and a DENY ACL that one sync round compares.
 const PAIRS_MAX: usize = 10_000_000;
+/// The time that each broker of the source has to list its ACLs.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 
 /// Whether the source may apply ACLs for groups to their members, as Confluent's authorizers do too. Apache Kafka only
 /// stores them. A source that does not show its settings may.
@@ -136,7 +139,9 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         .collect();
 
     // `missing` are the ACLs to copy, and `gone` the copies whose original no longer exists.
-    let (missing, mut gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
+    let (missing, gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
+    let (lifted_denials, revoked_grants): (Vec<_>, Vec<_>) =
+        gone.into_iter().partition(|acl| acl.permission_type == DENY);
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
 
@@ -147,16 +152,14 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         return Ok(());
     }
 
-    // For the same reason, grants are removed before denials (`false` sorts first).
-    gone.sort_by_key(|acl| acl.permission_type == DENY);
-    for chunk in gone.chunks(BATCH) {
-        let deleted: Vec<_> =
-            acls::delete(&mut round.here, chunk.iter().cloned().map(acls::exactly).collect())
-                .await
-                .and_then(|results| results.into_iter().collect())
-                .map_err(in_this_cluster)?;
-        round.outcome.copied += deleted.len() as u64;
+    // For the same reason, grants are removed before denials.
+    delete_acls(round, &revoked_grants).await?;
+
+    // The remaining changes allow more than before, so one broker's word is not enough for them.
+    if !is_confirmed(round, &grants, &lifted_denials).await? {
+        return Ok(());
     }
+    delete_acls(round, &lifted_denials).await?;
 
     // Hold back each grant that the source restricts by a denial that will not hold here. Every
     // grant is compared with every such denial, so the number of pairs is limited.
@@ -173,6 +176,49 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
         denial.is_none()
     });
     create_acls(round, &grants).await
+}
+
+/// Whether every broker of the source has the new `grants`, and lacks the `lifted_denials`.
+///
+/// A broker that has been paused or cut off answers from old metadata. It may lack a recent denial,
+/// or still have a grant that is revoked. The other brokers then disagree with it.
+async fn is_confirmed(
+    round: &mut Round<'_>,
+    grants: &[Acl],
+    lifted_denials: &[Acl],
+) -> Result<bool, String> {
+    if grants.is_empty() && lifted_denials.is_empty() {
+        return Ok(true);
+    }
+
+    let lists =
+        acls::at_each_broker(&mut round.source, CONFIRMATION_MAX).await.map_err(at_source)?;
+    let all_agree = lists.iter().all(|list| confirms(list, grants, lifted_denials));
+
+    // Brokers also disagree for a moment after each change, and the next regular round mends that.
+    if !all_agree && round.occasion != RoundReason::Interval {
+        return Err("The source's brokers do not agree on its ACLs yet.".to_owned());
+    }
+    Ok(all_agree)
+}
+
+/// Whether one broker's `list` of ACLs has all `grants`, and none of the `lifted_denials`.
+fn confirms(list: &[Acl], grants: &[Acl], lifted_denials: &[Acl]) -> bool {
+    let known: BTreeSet<_> = list.iter().map(encode_acl).collect();
+    grants.iter().all(|grant| known.contains(&encode_acl(grant)))
+        && !lifted_denials.iter().any(|denial| known.contains(&encode_acl(denial)))
+}
+
+async fn delete_acls(round: &mut Round<'_>, acls: &[Acl]) -> Ended {
+    for chunk in acls.chunks(BATCH) {
+        let filters = chunk.iter().cloned().map(acls::exactly).collect();
+        let deleted: Vec<_> = acls::delete(&mut round.here, filters)
+            .await
+            .and_then(|results| results.into_iter().collect())
+            .map_err(in_this_cluster)?;
+        round.outcome.copied += deleted.len() as u64;
+    }
+    Ok(())
 }
 
 /// Explains why a grant that `denial` restricts is not copied.
@@ -243,4 +289,19 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_that_knows_better_confirms_neither_a_grant_nor_a_lifted_denial() {
+        let grant = [Acl { resource_name: "orders".into(), ..Acl::default() }];
+        let denial = [Acl { permission_type: DENY, ..grant[0].clone() }];
+
+        assert!(confirms(&grant, &grant, &denial));
+        assert!(!confirms(&[], &grant, &[]), "the grant has been revoked");
+        assert!(!confirms(&denial, &[], &denial), "the denial still holds");
+    }
 }
