@@ -40,7 +40,7 @@ use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{
     ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
 };
-use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
+use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, is_topic_of_nodes};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
@@ -470,7 +470,7 @@ impl Machine {
         }
         // Internal topics are refused. They include the remote log metadata topic, which brokers
         // write as ordinary clients, and a mirrored topic takes no writes of clients.
-        if name.starts_with("__") {
+        if is_topic_of_nodes(name) {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
 

@@ -22,7 +22,7 @@ use vltava_protocol::json::{Private, decode, encode};
 use vltava_protocol::mirrors::entry_of;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Point, Stop, Stored};
 use vltava_protocol::mirrors::switch::{SWITCH, Stage, Switch, SwitchId};
-use vltava_protocol::types::{Offset, TRANSACTION_TOPIC, TopicId};
+use vltava_protocol::types::{Offset, TRANSACTION_TOPIC, TopicId, is_topic_of_nodes};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use vltava_raft::events::VersionedRecord;
 
@@ -85,7 +85,7 @@ pub(super) fn end_redirection(image: &Image, link: &str) -> Option<VersionedReco
 /// Refuses a new topic while the clients are moving to another cluster, which would not have it.
 pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     let is_leaving = switches::leaving(image).is_some_and(|switch| switch.terms.moves_clients);
-    if is_leaving && !name.starts_with("__") {
+    if is_leaving && !is_topic_of_nodes(name) {
         Err(ApiError::new(
             ErrorCode::LeaderNotAvailable,
             "The cluster is switching to another one. Try again.",

@@ -21,6 +21,7 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, remote_kind};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
+use vltava_protocol::types::is_topic_of_nodes;
 use vltava_requests::api::context::Context;
 
 /// Plans the start of mirroring for each topic in `names`, in their order: which local records it
@@ -172,7 +173,7 @@ fn check_renaming(
 
     let why = match local_names.get(theirs).filter(|other| *other != name) {
         Some(other) => format!("is mirrored into '{other}': stop that first"),
-        None if theirs.starts_with("__") => "is internal".to_owned(),
+        None if is_topic_of_nodes(theirs) => "is internal".to_owned(),
         None if is_circular => "has its records from this cluster".to_owned(),
         None => return Ok(()),
     };

@@ -47,6 +47,12 @@ pub fn is_internal_topic(topic: &str) -> bool {
     matches!(topic, OFFSETS_TOPIC | TRANSACTION_TOPIC | SHARE_TOPIC)
 }
 
+/// Whether `topic` holds the state of brokers or controllers, and so makes sense only in its own
+/// cluster. A name that begins with `__` is not enough: Debezium's heartbeats have such names.
+pub fn is_topic_of_nodes(topic: &str) -> bool {
+    is_internal_topic(topic) || matches!(topic, METADATA_TOPIC | REMOTE_LOG_TOPIC)
+}
+
 /// Kafka's uuid: 16 bytes, written as 22 characters of URL-safe base64.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid([u8; 16]);

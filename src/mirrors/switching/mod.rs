@@ -30,12 +30,12 @@ use vltava_protocol::mirrors::answers::{
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::{
     AdmitsQuestion, BrokersQuestion, EndsQuestion, ExportQuestion, ImportQuestion, LoginsQuestion,
-    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, ProbeQuestion, Question, RegistryQuestion,
-    SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion, TypedQuestion,
+    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, ProbeQuestion, Question,
+    RegistryQuestion, SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion, TypedQuestion,
 };
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
-use vltava_protocol::types::TRANSACTION_TOPIC;
+use vltava_protocol::types::{APPLIED_TOPIC, TRANSACTION_TOPIC, is_topic_of_nodes};
 use vltava_registry_actor::Registry;
 use vltava_requests::api::context::{Call, Context};
 use vltava_requests::api::schemas::Caller;
@@ -236,9 +236,11 @@ fn topics<'a>(
     let config = context.config.load_full();
     image.topics.iter().filter_map(move |topic| {
         let name = &*topic.name;
-        let is_internal = name.starts_with("__")
-            || name == vltava_protocol::types::APPLIED_TOPIC
-            || name == config.schema_registry_topic()
+        // Without a registry of this broker, a topic of that name belongs to a separate program.
+        let has_registry = config.schema_registry_listener().is_some();
+        let is_internal = is_topic_of_nodes(name)
+            || name == APPLIED_TOPIC
+            || (has_registry && name == config.schema_registry_topic())
             || name == config.audit_log_topic();
         let is_mirrored = mirrors::is_mirrored(image, name);
         let fence = switches::fence_of(image, topic.id);

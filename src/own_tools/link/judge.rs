@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::look::{Acl, Asked, Groups, Names, Schemas, Side, Topic, VALIDATIONS};
-use crate::mirrors::is_private;
 use crate::mirrors::report::{LAGGING_MS, problem};
 use crate::takeover::check::report::Level::{Difference, Obstacle, Unchecked};
 use crate::takeover::check::report::{Findings, Level, list_some};
@@ -20,7 +19,7 @@ use vltava_metadata::masks::{strategies, tags_in};
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::link_sync::{Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
-use vltava_protocol::types::Millis;
+use vltava_protocol::types::{APPLIED_TOPIC, Millis, is_topic_of_nodes};
 
 /// A larger clock skew is reported.
 const SKEW_MAX_MS: Millis = 5_000;
@@ -214,6 +213,7 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
     }
 
     // A cluster's private topics hold its own state, and are not meant to be mirrored.
+    let is_private = |name: &str| is_topic_of_nodes(name) || ["_schemas", APPLIED_TOPIC].contains(&name);
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
         let cause = if destination.topics.contains_key(name) {

@@ -282,7 +282,7 @@ fn source_client(parsed: &Parsed, link: &Link) -> Result<Cluster, Failure> {
     Ok(cluster.within(SOURCE_TIMEOUT))
 }
 
-/// Whether a topic holds a cluster's own state. Patterns leave such topics out.
+/// Whether a topic may hold a cluster's own state. Patterns leave such topics out.
 pub(super) fn is_private(topic: &str) -> bool {
     topic.starts_with("__") || topic == "_schemas" || topic == vltava_protocol::types::APPLIED_TOPIC
 }

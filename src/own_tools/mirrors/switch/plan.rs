@@ -89,6 +89,7 @@ pub(super) async fn make(
     // If the user has deliberately left topics behind, no client is redirected.
     let is_partial_on_purpose = has_selected_topics && !moves_clients;
     if !is_partial_on_purpose {
+        judge_separate_registry(&mut findings, sides, link, &order.topics);
         judge_clients(&mut findings, source, destination, &order.terms).await?;
         judge_group_settings(&mut findings, source, destination).await?;
         judge_members(&mut findings, source).await.map_err(link::at_source)?;
@@ -191,7 +192,10 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
                 "restart the clients of the moved topics with this cluster's address",
             )
         } else {
-            (Level::Obstacle, "mirror or delete them; --topics moves a part, without its clients")
+            (
+                Level::Obstacle,
+                "mirror them by name, or delete them; --topics moves a part, without its clients",
+            )
         };
         findings.add(
             level,
@@ -247,6 +251,22 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
             "the mirror cannot be reversed",
             "move them with --stop",
         );
+    }
+}
+
+/// Names the topic of a schema registry that runs as a program of its own, unless that topic moves.
+/// The registry is a client like any other, and is sent on to the destination.
+fn judge_separate_registry(findings: &mut Findings, sides: &Sides, link: &Link, topics: &[String]) {
+    if !sides.leaves_schemas_behind(topics) {
+        return;
+    }
+    if link.is_on(SCHEMAS) {
+        let cause = "the link copies its schemas, but the topic itself stays at the source";
+        findings.difference("schemas", "_schemas", cause, "stop a separate registry that uses it");
+    } else {
+        let cause = "it stays at the source, and the registry that uses it would not find it here";
+        let next = "mirror it by its name with --start, or set mirror.schemas.enable=true";
+        findings.obstacle("schemas", "_schemas", cause, next);
     }
 }
 
