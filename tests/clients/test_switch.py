@@ -24,11 +24,12 @@ from support.web import Web
 
 SYNC = {"mirror.sync.interval.ms": 100, "mirror.acls.include": ".*", "mirror.quotas.enable": "true"}
 GRANT = "--allow-principal User:app --operation Write --topic orders"
+HEARTBEATS = "__debezium-heartbeat.shop"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 
 
 class Side(Region):
-    """One node with an authorizer and a registry. Only the listener APP has a login."""
+    """One node with an authorizer and a registry. Only the listener APP has a login, and the broker uses it too."""
 
     link: Link
 
@@ -37,11 +38,14 @@ class Side(Region):
         [self.app] = free_ports(1)
         self.node.add_listener("APP", self.app, self.app, "SASL_PLAINTEXT")
         self.registry = Web(self.open_http("schema.registry.listener")[1], "admin:secret")
+        login = 'username="admin" password="secret"'
         self.node.settings |= {
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS;User:admin",
             "sasl.enabled.mechanisms": "PLAIN",
-            "listener.name.app.plain.sasl.jaas.config": f'{PLAIN} user_admin="secret" {users};',
+            "listener.name.app.plain.sasl.jaas.config": f'{PLAIN} {login} user_admin="secret" {users};',
+            "inter.broker.listener.name": "APP",
+            "sasl.mechanism.inter.broker.protocol": "PLAIN",
         }
         self.format().start()
 
@@ -134,11 +138,34 @@ def test_members_that_commit_nothing_find_a_new_coordinator_with_the_old_node_id
     with closing(Connection(east.node.port)) as connection:
         asked = {"topics": [{"topic": "orders", "partitions": [{"partition": 0}]}]}
         assert connection.ask("OffsetForLeaderEpoch", 2, asked)["topics"][0]["partitions"][0]["error_code"] == 6
+        # KafkaJS, which has no software name, asks for metadata on the connection of the refusal.
+        assert connection.ask("Metadata", 1, {"topics": []})["brokers"][0]["port"] == west.node.port
+
+
+def check_changes_at_the_old_address(old: Side, new: Side) -> None:
+    """What would have no effect on the applications is refused, and what belongs to one cluster is not."""
+    for line in (
+        f"acls --remove --force {GRANT}",
+        "acls --add --deny-principal User:app --operation Read --topic orders",
+        "configs --alter --topic orders --add-config retention.ms=-1",
+        "configs --alter --user app --add-config producer_byte_rate=5000",
+        "topics --create --topic cards",
+        "topics --delete --topic orders",
+    ):
+        refused = run(binary(), *shlex.split(line), "--bootstrap-server", old.address)
+        assert refused.returncode == 1 and new.address in refused.stdout + refused.stderr, refused
+
+    reset = "consumer-groups --reset-offsets --group g --topic orders --to-offset 1 --execute"
+    assert run(binary(), *shlex.split(reset), "--bootstrap-server", old.address).returncode == 1
+    old.tool("configs --alter --topic orders --add-config min.insync.replicas=1")
+    (properties := old.directory / "standby.properties").write_text("client.id=standby")
+    old.tool(f"topics --create --topic local --command-config {properties}")
 
 
 def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -> None:
     east, west = sides
     east.create("secret", 1)
+    east.create(HEARTBEATS, 1)
     east.tool(f"acls --add {GRANT}")
     assert east.register("first") == 200
     west.link.configure("--alter", {"mirror.schemas.enable": "true"})
@@ -150,9 +177,10 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
     assert "jobs: only the source has share.isolation.level=read_committed" in refused.stdout
     west.tool(careful)
     assert refused.returncode == 1 and "User:local cannot log in with PLAIN" in refused.stdout
-    assert "obstacle: secret: they stay at the source" in refused.stdout and east.write("orders", 1)
+    assert f"obstacle: {HEARTBEATS}, secret: they stay at the source" in refused.stdout and east.write("orders", 1)
     del stranger
     west.mirror("secret")
+    west.mirror(HEARTBEATS)
     assert (done := west.switch()).returncode == 0, done
     assert "The switch is finished" in west.switch().stdout and west.switch("--cancel").returncode == 1
 
@@ -172,6 +200,7 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
         for one in json.loads(east.tool("clients --seconds 1 --json"))["clients"]
     )
     assert (east.register("second"), west.register("second")) == (422, 200)
+    check_changes_at_the_old_address(east, west)
     west.tool(f"acls --remove --force {GRANT}")
     until("the old cluster revokes it too", lambda: "User:app" not in east.tool("acls --list"))
     until("the schema comes back", lambda: east.registry.call("GET", "/subjects/second/versions").status == 200)
@@ -259,6 +288,9 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
     done = west.switch()
     assert done.returncode == 0 and "tried (3)" in done.stdout and "deleted, only-here" in done.stdout, done
     assert offsets() == [6, 2, -1, 9]
+    # The connection that the sync has kept open is not taken for a client that cannot log in.
+    way_back = run(*east.link.command("--switch"))
+    assert way_back.returncode == 0, way_back
 
 
 def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:

@@ -47,10 +47,10 @@ use crate::{Mirrors, link_coordinator};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, switches};
-use vltava_protocol::mirrors::SOURCE_USER;
 use vltava_protocol::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
 use vltava_protocol::mirrors::state::{Mirror, Phase, plain_reason};
+use vltava_protocol::mirrors::{SOURCE_USER, SYNC_CLIENT_PREFIX};
 use vltava_protocol::types::Millis;
 use vltava_registry_actor::Registry;
 use vltava_requests::api::context::Context;
@@ -395,7 +395,7 @@ impl<'a> LinkSync<'a> {
 
     /// A client for this cluster that acts as the link's owner.
     fn here(&self) -> Cluster {
-        let client_id = format!("mirror-copier-{}", self.link.name);
+        let client_id = format!("{SYNC_CLIENT_PREFIX}{}", self.link.name);
         Registry::new(self.context.clone()).cluster(&owner::caller(self.link), client_id)
     }
 

@@ -24,6 +24,9 @@ pub const SOURCE_NAME: &str = "source.name";
 /// The entry of a sync status that holds the link's user name at the source.
 pub const SOURCE_USER: &str = "source.user";
 
+/// The start of the client id with which a link's sync changes its own cluster. The link's name follows.
+pub const SYNC_CLIENT_PREFIX: &str = "mirror-copier-";
+
 /// The most topics in one request.
 pub const TOPICS_MAX: usize = 1_000;
 /// The error for a topic that must be sent again in a request of its own. Earlier releases return it for every request

@@ -13,9 +13,9 @@ use super::context::{Call, Context};
 use super::{forward, topic_rules};
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
-use vltava_metadata::Image;
+use vltava_metadata::{Image, switches};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::TopicIdPartition;
+use vltava_protocol::types::{TopicIdPartition, is_topic_of_nodes};
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use vltava_quotas::Mutations;
 use vltava_runtime::logging::LogRateLimit;
@@ -37,6 +37,12 @@ pub(crate) async fn create(
     names: BTreeSet<String>,
     mutations: Option<Arc<Mutations>>,
 ) -> HashMap<String, ErrorCode> {
+    // After a switch to another cluster, no application would find the topic's records here.
+    let is_standby = switches::moved(&call.context.image()).is_some();
+    if is_standby && !names.iter().all(|name| is_topic_of_nodes(name)) {
+        return names.into_iter().map(|name| (name, ErrorCode::PolicyViolation)).collect();
+    }
+
     let ask = async |request: CreateTopicsRequest, request_context: RequestContext| {
         let request_context = RequestContext { mutations, ..request_context };
         forward::ask_for_client(call, request, request_context).await

@@ -107,6 +107,7 @@ pub mod schemas;
 mod share_access;
 pub(crate) mod share_end;
 pub(crate) mod share_session;
+mod standby;
 pub(crate) mod throttle;
 mod time_slice;
 mod topic_rules;
@@ -355,10 +356,15 @@ fn metrics_slot(session: &Session, key: ApiKey) -> ApiSlot {
 fn redirect(call: &Call, reader: &Reader) -> Result<Option<answer::Pending>, Refusal> {
     let software = call.session.software.get().map(|(name, _)| name.as_str());
     let answer = moved::redirect_to_successor(call, software.unwrap_or_default(), reader)?;
-    if answer.is_none() && call.api == ApiKey::Metadata {
+    if answer.is_some() {
+        return Ok(answer);
+    }
+    if call.api == ApiKey::Metadata {
         return Ok(outdated::send_away(call, software));
     }
-    Ok(answer)
+
+    let refusal = standby::refuse_change(call, software.unwrap_or_default(), reader)?;
+    Ok(refusal.map(|answer| -> answer::Pending { Box::pin(std::future::ready(answer)) }))
 }
 
 /// Encodes a response as a frame, with its length in front.

@@ -4,7 +4,7 @@
 //! Metadata and FindCoordinator get the other cluster's answers, as far as this cluster's ACLs
 //! allow, with the addresses of its listener of the same name. All other requests get an error
 //! after which a client sends one of these two. Vltava's own clients (nodes, links and tools) are
-//! served as usual, so they never act on the other cluster by accident.
+//! served here, so they never act on the other cluster by accident. `standby` refuses their changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
