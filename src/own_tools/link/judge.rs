@@ -15,7 +15,7 @@ use crate::takeover::check::report::Level::{Difference, Obstacle, Unchecked};
 use crate::takeover::check::report::{Findings, Level, list_some};
 use crate::units;
 use vltava_config::master_key;
-use vltava_metadata::masks::{strategies, tags_in};
+use vltava_metadata::masks::{self, strategies, tags_in};
 use vltava_protocol::mirrors::link::{Filter, remote_kind};
 use vltava_protocol::mirrors::link_sync::{Part, SyncStatus};
 use vltava_protocol::mirrors::state::{Described, Phase, State};
@@ -213,7 +213,8 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
     }
 
     // A cluster's private topics hold its own state, and are not meant to be mirrored.
-    let is_private = |name: &str| is_topic_of_nodes(name) || ["_schemas", APPLIED_TOPIC].contains(&name);
+    let is_private =
+        |name: &str| is_topic_of_nodes(name) || ["_schemas", APPLIED_TOPIC].contains(&name);
     let names = source.topics.keys().filter(|name| !is_private(name));
     for name in names.filter(|name| !mirrored.contains(name.as_str())) {
         let cause = if destination.topics.contains_key(name) {
@@ -420,6 +421,33 @@ fn compare_masks(notes: &mut Notes, name: &str, in_source: &Topic, in_destinatio
             "masked.tags lacks tags of the source: every reader sees those fields if they arrive";
         notes.add(Difference, "masks", name, cause, SETTING_ADVICE);
     }
+    if tags_in(&in_destination.settings).next().is_some() {
+        compare_mask_details(notes, name, in_source, in_destination);
+    }
+}
+
+/// Notes the settings of a topic's masks that the sync leaves to the operator, and that readers
+/// without the right to the tags would miss here.
+fn compare_mask_details(notes: &mut Notes, name: &str, in_source: &Topic, in_destination: &Topic) {
+    let has_secret = |topic: &Topic| !masks::listed(&topic.settings, masks::SECRET).is_empty();
+    if has_secret(in_source) && !has_secret(in_destination) {
+        let cause =
+            "only the source has a pseudonym.secret: readers of pseudonyms would get no records";
+        notes.add(Obstacle, "masks", name, cause, CONFIGURE_ADVICE);
+    }
+
+    // The sync only ever takes approvals away. After a switch it would do that at the source too.
+    // Without a list, everything that has no masked tag is approved.
+    let approved_there = masks::listed(&in_source.settings, masks::EXCEPT);
+    let approved_here = masks::listed(&in_destination.settings, masks::EXCEPT);
+    let lacks_approval = !approved_here.is_empty()
+        && (approved_there.is_empty()
+            || approved_there.iter().any(|item| *item != "none" && !approved_here.contains(item)));
+    if lacks_approval {
+        let cause =
+            "masked.except approves less than at the source: readers would get these fields blank";
+        notes.add(Obstacle, "masks", name, cause, CONFIGURE_ADVICE);
+    }
 }
 
 /// Notes the consumer groups whose committed offsets in `mirrored` topics are missing at the
@@ -479,7 +507,8 @@ fn check_groups_ahead(
         }
 
         if skipped > 0 {
-            let cause = "these groups are ahead here by this many records, which a failover would skip";
+            let cause =
+                "these groups are ahead here by this many records, which a failover would skip";
             let next = "a switch gives them the source's offsets, unless they have members here or are in \
                         mirror.groups.exclude";
             notes.add(Difference, "offsets", format!("{group} ({skipped})"), cause, next);

@@ -9,6 +9,7 @@ use serde_json::Value;
 use vltava_client::admin::groups::every_group;
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster, admin};
+use vltava_metadata::masks;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::mirrors::link::REMOTE_SWITCHES;
@@ -152,8 +153,10 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
     }
 
     // The compared settings, and those that switch on schema validation or object storage.
-    let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
-    for (name, mut settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await? {
+    let remote_switches = REMOTE_SWITCHES.map(|(key, _)| key);
+    let keys = [&SETTINGS[..], &masks::DETAILS, &VALIDATIONS, &remote_switches].concat();
+    for (name, mut settings) in admin::settings::topic_values(cluster, topics.keys(), &keys).await?
+    {
         for (key, value) in &mut settings {
             *value = kafka_value(key, value);
         }

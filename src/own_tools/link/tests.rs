@@ -143,6 +143,28 @@ fn a_topic_that_is_encrypted_only_at_the_source_is_found() {
 }
 
 #[test]
+fn masks_that_would_give_readers_less_are_obstacles() {
+    let masked = |settings: &[(&str, &str)]| {
+        let mut side = side();
+        set(&mut side, "masked.tags", "PII");
+        for (key, value) in settings {
+            set(&mut side, key, value);
+        }
+        side
+    };
+    let has_obstacle = |source: &[(&str, &str)], destination: &[(&str, &str)]| {
+        found(&masked(source), &masked(destination), level()).contains(&(Obstacle, "masks"))
+    };
+
+    let secret = [("pseudonym.secret", "customers")];
+    assert!(has_obstacle(&secret, &[]) && !has_obstacle(&secret, &secret));
+    let one = [("masked.except", "value.a")];
+    let two = [("masked.except", "value.a,value.b")];
+    assert!(has_obstacle(&two, &one) && has_obstacle(&[], &one));
+    assert!(!has_obstacle(&two, &two));
+}
+
+#[test]
 fn a_source_in_object_storage_is_an_obstacle_until_it_is_accepted() {
     for key in ["remote.storage.enable", "diskless.enable"] {
         let mut source = side();
