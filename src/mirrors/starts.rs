@@ -10,6 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::BytesMut;
+
 use crate::asking::{self, first_batch};
 use crate::comparing::report_lost_tail;
 use crate::copying::append;
@@ -21,12 +23,15 @@ use crate::source::Plan;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster, Connection};
 use vltava_config::LogConfig;
+use vltava_log::Log;
+use vltava_log::producers::abort_marker;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::mirrors::state::Point;
-use vltava_protocol::types::{Offset, TopicId, TopicPartition};
+use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
+use vltava_protocol::wire::records::BatchMut;
 use vltava_requests::api::context::Context;
 use vltava_runtime::faults::is_planted;
 
@@ -142,8 +147,7 @@ impl Start {
     /// If the source's log is shorter, it has lost records. If it starts later, it has deleted
     /// records before they were mirrored. The local log then restarts at the source's start if it
     /// is empty or follows deletions. Otherwise it keeps its records and continues after a gap,
-    /// unless it is compacted or has an open transaction, which the missed records may have
-    /// affected.
+    /// unless it is compacted, because the missed records may have had tombstones.
     pub(super) async fn realign(
         &self,
         context: &Context,
@@ -172,12 +176,9 @@ impl Start {
                 log.retain_as_of(as_of, now)?;
             }
             let is_empty = log.log_start_offset() == log.log_end_offset();
-            // A compacted log or an open transaction cannot do without the missed records.
-            let needs_every_record =
-                log.settings().compact || log.producers().oldest_transaction().is_some();
-            Ok((is_empty, needs_every_record))
+            Ok((is_empty, log.settings().compact))
         });
-        let (is_empty, needs_every_record) = inspecting.await?;
+        let (is_empty, is_compacted) = inspecting.await?;
 
         let why = format!(
             "The source has deleted the offsets {end} to {} before they were mirrored.",
@@ -198,7 +199,7 @@ impl Start {
             || (has_start_moved && Policies::default().follows(context, connection, led).await?);
         let halt = if restarts_at_source_start {
             led.move_end(context, start).await
-        } else if needs_every_record {
+        } else if is_compacted || !skip(context, connection, job, end, start..latest).await? {
             let why = format!("{why} They may have had tombstones, or the end of a transaction.");
             return Ok(led.require_truncation(
                 Point::NOTHING,
@@ -206,8 +207,7 @@ impl Start {
                 led.link(context).is_on(FOLLOW_LOSSES),
             ));
         } else {
-            // Keep the records, and continue after a gap. The halt shows the loss, and is retried.
-            skip(context, connection, job, end, start..latest).await?;
+            // The log has kept its records, and continues after a gap. The halt shows the loss, and is retried.
             Halt::Problem(why.clone())
         };
 
@@ -322,21 +322,76 @@ pub(super) async fn plan_start_offsets(
 }
 
 /// Lets a log that ends at `end` keep its records, and continue after a gap with the source's `offsets`.
+/// Returns false, and changes nothing, if the gap has no room for the ends of open transactions.
 async fn skip(
     context: &Context,
     connection: &Connection,
     job: &Job,
     end: Offset,
     offsets: std::ops::Range<Offset>,
-) -> Result<(), Halt> {
+) -> Result<bool, Halt> {
     let now = context.clock.now();
-    if offsets.is_empty() {
-        return job.led.with_log_blocking(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await;
+    // The first batch after the gap may begin before the source's log start offset.
+    let batch = if offsets.is_empty() {
+        None
+    } else {
+        Some(asking::batch(connection, job, offsets.start).await?)
+    };
+    let first_header = batch.as_ref().and_then(|batch| Some(*first_batch(batch)?.header()));
+    let gap_end =
+        first_header.map_or(offsets.start, |header| header.base_offset.min(offsets.start));
+
+    let aborting = job
+        .led
+        .with_log_for_append(move |led, log| abort_open_transactions(led, log, end..gap_end, now));
+    let Some(end) = aborting.await? else { return Ok(false) };
+
+    if let Some(batch) = batch {
+        job.led
+            .with_log_for_append(move |led, log| append(led, log, end, offsets.end, &batch, now))
+            .await?;
+    } else if end < offsets.start {
+        job.led.with_log_blocking(move |_, log| Ok(log.skip_to(offsets.start, now)?)).await?;
     }
-    // Fetches the first batch after the gap, which may begin before the source's log start offset.
-    let batch = asking::batch(connection, job, offsets.start).await?;
-    job.led
-        .with_log_for_append(move |led, log| append(led, log, end, offsets.end, &batch, now))
-        .await?;
-    Ok(())
+    Ok(true)
+}
+
+/// Aborts the log's open transactions, with markers at the first offsets of `gap`. Returns the new
+/// end of the log, or `None` if the gap is too small.
+///
+/// The source has deleted their records, and perhaps their markers, so nobody will ever learn how
+/// they have ended. Left open, they would hold back `read_committed` consumers for ever. Kafka
+/// Streams leads to this in ordinary work: it empties its repartition topics twice a minute.
+fn abort_open_transactions(
+    led: &LedPartition,
+    log: &mut Log,
+    gap: std::ops::Range<Offset>,
+    now: Millis,
+) -> Result<Option<Offset>, Halt> {
+    let mut open: Vec<_> = log
+        .active_producers()
+        .filter(|(_, entry)| entry.txn_first_offset.is_some())
+        .map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch))
+        .collect();
+    if open.is_empty() {
+        return Ok(Some(gap.start));
+    }
+    if gap.clone().take(open.len()).count() < open.len() {
+        return Ok(None);
+    }
+    open.sort_unstable();
+
+    // The markers look like mirrored batches, with the leader epoch of the last one. They keep the
+    // epochs of their producers, which go on at the source.
+    let leader_epoch = log.view().epochs().epoch_for_offset(gap.start - 1).unwrap_or(0);
+    let mut markers = BytesMut::new();
+    for (offset, (id, epoch, coordinator_epoch)) in gap.clone().zip(open) {
+        let mut marker = BytesMut::from(&abort_marker(id, epoch, coordinator_epoch, now)[..]);
+        let mut batch =
+            BatchMut::parse(&mut marker).ok().flatten().expect("a marker is a whole batch");
+        batch.set_base_offset(offset);
+        batch.set_partition_leader_epoch(leader_epoch);
+        markers.extend_from_slice(&marker);
+    }
+    append(led, log, gap.start, gap.end, &markers.freeze(), now).map(Some)
 }

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, output_of, run, stage_in
@@ -61,6 +62,40 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         stage.finish(writer)
         assert link.stop(TOPIC)["in_order"]
         assert_same("the destination's topic", stored_at(destination.address), writer.committed)
+
+
+def test_a_mirror_goes_on_when_the_source_has_deleted_the_end_of_an_open_transaction(tmp_path: Path) -> None:
+    with stage_in(tmp_path) as stage:
+        source = Region(stage, "source").format().start()
+        destination = Region(stage, "destination").format().start()
+        source.create(TOPIC, 1)
+        link = Link("there", source, destination).configure("--create", {})
+        link.start(TOPIC)
+        producer = Producer(client(source.address, **{"transactional.id": "streams"}))
+        producer.init_transactions(TIMEOUT)
+
+        def write(value: str) -> None:
+            producer.begin_transaction()
+            producer.produce(TOPIC, value)
+            assert producer.flush(TIMEOUT) == 0
+
+        write("open")
+        link.until(TOPIC, "the record arrives", lambda found: found[0]["destination_offset"] == 1)
+        destination.node.stop()
+        producer.commit_transaction(TIMEOUT)
+        write("missed")
+        producer.commit_transaction(TIMEOUT)
+        write("kept")
+        producer.commit_transaction(TIMEOUT)
+        admin = AdminClient(client(source.address))
+        for deleted in admin.delete_records([TopicPartition(TOPIC, 0, 4)]).values():
+            deleted.result(TIMEOUT)
+
+        destination.start()
+        link.until(TOPIC, "it goes on behind the gap", lambda found: found[0]["destination_offset"] == 6)
+        reading = f"console-consumer --topic {TOPIC} --partition 0 --offset 0 --max-messages 1"
+        isolation = ["--isolation-level", "read_committed", "--bootstrap-server", destination.address]
+        assert output_of(binary(), *reading.split(), *isolation) == "kept\n"
 
 
 def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_address(tmp_path: Path) -> None:

@@ -2,9 +2,7 @@
 
 use super::error::RecordsError;
 use super::header::{BatchHeader, TimestampType, checksum};
-use crate::types::Millis;
-#[cfg(test)]
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Millis, Offset};
 
 /// A complete batch in a writable buffer.
 #[derive(Debug)]
@@ -25,15 +23,13 @@ impl<'a> BatchMut<'a> {
     }
 
     /// Sets the offset. The CRC does not cover it.
-    #[cfg(test)]
-    pub(crate) fn set_base_offset(&mut self, offset: Offset) {
+    pub fn set_base_offset(&mut self, offset: Offset) {
         self.header.base_offset = offset;
         self.bytes[..8].copy_from_slice(&offset.to_be_bytes());
     }
 
     /// Sets the epoch of the leader that appends the batch. The CRC does not cover it.
-    #[cfg(test)]
-    pub(crate) fn set_partition_leader_epoch(&mut self, epoch: LeaderEpoch) {
+    pub fn set_partition_leader_epoch(&mut self, epoch: LeaderEpoch) {
         self.header.partition_leader_epoch = epoch;
         self.bytes[BatchHeader::EPOCH_AT..][..4].copy_from_slice(&epoch.to_be_bytes());
     }
