@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import OFFSET_END, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
@@ -150,6 +150,11 @@ def test_an_open_transaction_is_listed_until_it_ends(shop: Shop, page: Browser) 
     producer.begin_transaction()
     producer.produce("shop.customers", "anna", partition=1)
     assert producer.flush(60) == 0
+    reopen_until(page, "transactions", "shop.customers\t1\topen\tcheckout")
+    # Without its records the transaction holds no reader back, but it is still open.
+    admin = AdminClient({"bootstrap.servers": shop.address})
+    for deleted in admin.delete_records([TopicPartition("shop.customers", 1, OFFSET_END)]).values():
+        deleted.result(60)
     reopen_until(page, "transactions", "shop.customers\t1\topen\tcheckout")
     producer.commit_transaction(60)
     until("it is gone", lambda: "checkout" not in page.text())

@@ -123,17 +123,22 @@ async fn find_held_back(
     let mut held_back: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for batch in led_partitions.chunks(PARTITIONS_PER_REQUEST) {
         let places: Vec<_> = batch.iter().map(|(place, _)| place.clone()).collect();
-        let stable_ends = known_offsets(cluster, places.clone(), LATEST, COMMITTED).await?;
+        // A broker knows the end of an idle log, but must open the log for the other two offsets.
+        // So those are asked only of the partitions that have ever had a record.
         let ends = known_offsets(cluster, places, LATEST, UNCOMMITTED).await?;
         let written: Vec<_> =
             ends.iter().filter(|(_, end)| **end > 0).map(|(place, _)| place.clone()).collect();
+        let stable_ends = known_offsets(cluster, written.clone(), LATEST, COMMITTED).await?;
         let starts = known_offsets(cluster, written, EARLIEST, UNCOMMITTED).await?;
 
         for (place, leader) in batch {
-            let is_stable = ends.get(place).is_some_and(|end| stable_ends.get(place) == Some(end));
+            // The stable end is read later than the end, so it may be the higher one.
+            let is_stable = ends.get(place).is_some_and(|end| {
+                *end == 0 || stable_ends.get(place).is_some_and(|stable_end| stable_end >= end)
+            });
             // The last stable offset is never below the log's start. So in an emptied partition it
             // equals the end, even while a transaction is open.
-            let is_emptied = starts.get(place).is_some_and(|start| ends.get(place) == Some(start));
+            let is_emptied = starts.get(place).is_some_and(|start| ends.get(place) <= Some(start));
             if !is_stable || is_emptied {
                 held_back.entry(*leader).or_default().push(place.clone());
             }
