@@ -71,6 +71,11 @@ class Browser:
             "no-proxy-server",
             "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE 127.0.0.2",
             "window-size=1280,900",
+            # The tests load hundreds of pages, and a new process for each would nearly double their time.
+            "disable-site-isolation-trials",
+            "disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument,"
+            "ProactivelySwapBrowsingInstance",
+            "renderer-process-limit=1",
         ):
             options.add_argument(f"--{switch}")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
