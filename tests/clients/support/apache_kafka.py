@@ -33,7 +33,9 @@ def maven(*arguments: str) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with open(CACHE / "maven.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        subprocess.run(["mvn", "--quiet", "--batch-mode", *arguments], check=True)
+        # In a run this short, the optimising compiler only takes the CPU from other tests.
+        environment = {"MAVEN_OPTS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"} | dict(os.environ)
+        subprocess.run(["mvn", "--quiet", "--batch-mode", *arguments], check=True, env=environment)
 
 
 def dependency(artifact: str) -> str:

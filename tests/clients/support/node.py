@@ -36,9 +36,20 @@ def free_ports(count: int) -> list[int]:
 def until(what: str, condition: Callable[[], object], seconds: float = 60) -> None:
     """Waits for a condition."""
     deadline = time.monotonic() + seconds
-    while not condition():
+    while True:
+        used_before = cpu_seconds()
+        if condition():
+            return
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.05)
+        # Many conditions start a tool. A longer pause after those leaves the CPU to what is being waited for.
+        cost = cpu_seconds() - used_before
+        time.sleep(min(max(0.05, 3 * cost), 0.5))
+
+
+def cpu_seconds() -> float:
+    """The CPU time of this thread, and of all programs that this process has run to their end."""
+    times = os.times()
+    return time.thread_time() + times.children_user + times.children_system
 
 
 def overrides(*settings: str) -> list[str]:
