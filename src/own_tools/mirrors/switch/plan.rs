@@ -5,7 +5,7 @@
 //! the source also redirects its clients. Then a *reverse link* mirrors the other way. Among the
 //! findings, an *obstacle* prevents the switch, and a *difference* is only reported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Failure, counted};
 use crate::link;
@@ -20,8 +20,11 @@ use vltava_client::{ClientError, Cluster};
 use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{self, Order, Sides};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::mirrors::answers::BrokersAnswer;
 use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
-use vltava_protocol::mirrors::questions::{AdmitsQuestion, LoginsQuestion, PeersQuestion};
+use vltava_protocol::mirrors::questions::{
+    AdmitsQuestion, BrokersQuestion, LoginsQuestion, PeersQuestion,
+};
 use vltava_protocol::mirrors::switch::Terms;
 use vltava_runtime::pause::Pause;
 use vltava_tools::argparse::Parsed;
@@ -282,6 +285,8 @@ async fn judge_clients(
     let at_source = ask_all(source, &LoginsQuestion).await;
     let mut logins = at_source.joined.logins;
     logins.retain(|login| !terms.kept_listeners.contains(&login.listener));
+    let used_listeners = logins.iter().map(|login| login.listener.clone()).collect();
+    judge_addresses(findings, source, destination, &used_listeners).await?;
     let at_destination = ask_all(destination, &AdmitsQuestion(logins)).await;
     for error in at_source.errors.into_iter().chain(at_destination.errors) {
         findings.obstacle(
@@ -333,6 +338,47 @@ async fn judge_clients(
         );
     }
     Ok(())
+}
+
+/// Adds an obstacle for each address that both clusters advertise on one of the `used_listeners`,
+/// as equal releases in two Kubernetes clusters do. A client that is sent there comes back.
+async fn judge_addresses(
+    findings: &mut Findings,
+    source: &mut Cluster,
+    destination: &mut Cluster,
+    used_listeners: &BTreeSet<String>,
+) -> Result<(), Failure> {
+    let at_source = questions::ask(source, &BrokersQuestion).await.map_err(link::at_source)?;
+    let at_destination = questions::ask(destination, &BrokersQuestion).await?;
+    let shared = shared_addresses(&at_source, &at_destination, used_listeners);
+    if !shared.is_empty() {
+        findings.obstacle(
+            "clients",
+            list_some(shared),
+            "both clusters advertise this address, so clients that are sent on would not arrive here",
+            "give this cluster other advertised.listeners, or see --keep-listener",
+        );
+    }
+    Ok(())
+}
+
+/// The addresses that brokers of both clusters advertise on the same one of `listeners`.
+fn shared_addresses(
+    source: &BrokersAnswer,
+    destination: &BrokersAnswer,
+    listeners: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let mut shared = BTreeSet::new();
+    for listener in listeners {
+        let Some(at_source) = source.endpoints.get(listener) else { continue };
+        let Some(at_destination) = destination.endpoints.get(listener) else { continue };
+        for address @ (host, port) in at_source.values() {
+            if at_destination.values().any(|other| other == address) {
+                shared.insert(format!("{host}:{port}"));
+            }
+        }
+    }
+    shared
 }
 
 /// Names the consumer groups whose members have partitions without a committed offset. A member
@@ -433,4 +479,26 @@ fn describe_steps(from: &str, to: &str, order: &Order, is_new: bool) -> String {
         "a switch of cluster mirror {link}, from {from} to {to}\n{}",
         Vec::from_iter(lines).concat()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_of_both_clusters_counts_only_on_a_listener_that_clients_use() {
+        let brokers = |external: &str| {
+            let listener =
+                |name: &str, host: &str| (name.to_owned(), [(1, (host.to_owned(), 9092))].into());
+            let endpoints =
+                [listener("INTERNAL", "vltava-0"), listener("EXTERNAL", external)].into();
+            BrokersAnswer { endpoints, ..BrokersAnswer::default() }
+        };
+        let shared = |listener: &str| {
+            shared_addresses(&brokers("east"), &brokers("west"), &[listener.to_owned()].into())
+        };
+
+        assert!(shared("EXTERNAL").is_empty());
+        assert_eq!(shared("INTERNAL"), ["vltava-0:9092".to_owned()].into());
+    }
 }
