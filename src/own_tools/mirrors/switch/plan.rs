@@ -14,6 +14,7 @@ use crate::takeover::check::report::{Findings, Level, Report, list_some};
 use vltava_client::admin::groups;
 use vltava_client::admin::settings::{self, GROUP, Scope};
 use vltava_client::admin::transactions::find_by_producer_ids;
+use vltava_client::mirrors;
 use vltava_client::mirrors::questions::{self, ask_all};
 use vltava_client::offsets::committed;
 use vltava_client::{ClientError, Cluster};
@@ -21,7 +22,9 @@ use vltava_config::describe::ConfigSource;
 use vltava_operations::switch::{self, Order, Sides};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::answers::BrokersAnswer;
-use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
+use vltava_protocol::mirrors::link::{
+    BOOTSTRAP, Link, REMOTE_SWITCHES, SCHEMAS, SCHEMAS_TOPIC, remote_kind,
+};
 use vltava_protocol::mirrors::questions::{
     AdmitsQuestion, BrokersQuestion, LoginsQuestion, PeersQuestion,
 };
@@ -89,6 +92,7 @@ pub(super) async fn make(
 
     let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, has_selected_topics);
+    judge_reversal(&mut findings, source, destination, &order, new_link.as_ref()).await?;
     // If the user has deliberately left topics behind, no client is redirected.
     let is_partial_on_purpose = has_selected_topics && !moves_clients;
     if !is_partial_on_purpose {
@@ -255,6 +259,48 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
             "move them with --stop",
         );
     }
+}
+
+/// Adds the findings about topics that are in object storage in this cluster. The source mirrors
+/// such a topic only if its link accepts that, and it would refuse when the clients have moved already.
+async fn judge_reversal(
+    findings: &mut Findings,
+    source: &mut Cluster,
+    destination: &mut Cluster,
+    order: &Order,
+    new_link: Option<&Link>,
+) -> Result<(), Failure> {
+    let source_links = mirrors::list(source).await.map_err(link::at_source)?;
+    let existing_link = source_links.iter().find(|link| link.name == order.reverse_link);
+    let Some(reverse_link) = new_link.or(existing_link) else { return Ok(()) };
+    let accepted_topics = reverse_link.filter("remote.topics");
+
+    let keys = REMOTE_SWITCHES.map(|(key, _)| key);
+    let (accepted, refused): (Vec<_>, Vec<_>) =
+        settings::topic_values(destination, order.topics.iter(), &keys)
+            .await?
+            .into_iter()
+            .filter(|(_, values)| remote_kind(|key| values.get(key).map(String::as_str)).is_some())
+            .map(|(name, _)| name)
+            .partition(|name| accepted_topics.matches(name));
+
+    if !refused.is_empty() {
+        findings.obstacle(
+            "topics",
+            list_some(refused),
+            "they are tiered here, and the source's link would refuse to mirror them",
+            "accept that in mirror.remote.topics.include of that link, or with --mirror-config",
+        );
+    }
+    if !accepted.is_empty() {
+        findings.difference(
+            "topics",
+            list_some(accepted),
+            "they are tiered here, so they cannot be switched back",
+            "the way back is a graceful stop, with a restart of the clients",
+        );
+    }
+    Ok(())
 }
 
 /// Names the topic of a schema registry that runs as a program of its own, unless that topic moves.
