@@ -177,7 +177,8 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
     assert "jobs: only the source has share.isolation.level=read_committed" in refused.stdout
     west.tool(careful)
     assert refused.returncode == 1 and "User:local cannot log in with PLAIN" in refused.stdout
-    assert f"obstacle: {HEARTBEATS}, secret: they stay at the source" in refused.stdout and east.write("orders", 1)
+    assert "obstacle: secret: they stay at the source" in refused.stdout and east.write("orders", 1)
+    assert f"obstacle: {HEARTBEATS}: no pattern mirrors them" in refused.stdout
     del stranger
     west.mirror("secret")
     west.mirror(HEARTBEATS)
@@ -288,9 +289,14 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
     done = west.switch()
     assert done.returncode == 0 and "tried (3)" in done.stdout and "deleted, only-here" in done.stdout, done
     assert offsets() == [6, 2, -1, 9]
-    # The connection that the sync has kept open is not taken for a client that cannot log in.
-    way_back = run(*east.link.command("--switch"))
-    assert way_back.returncode == 0, way_back
+
+    # On the way back, a group that only the old cluster has keeps its offset. And the connection that the sync has
+    # left open is not taken for a client that cannot log in.
+    (properties := east.directory / "standby.properties").write_text("client.id=standby")
+    reset = "consumer-groups --reset-offsets --group reads-the-standby --topic orders --to-offset 3 --execute"
+    east.tool(f"{reset} --command-config {properties}")
+    assert (way_back := east.switch()).returncode == 0, way_back
+    assert east.committed("reads-the-standby", "orders", 1) == [3]
 
 
 def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:

@@ -1,8 +1,10 @@
 {{- $name := include "vltava.name" . }}
 {{- $script := `server=$0 config=/etc/vltava/config/admin.properties topic=helm-test-$RANDOM$RANDOM
 vltava cluster status --bootstrap-server $server --command-config $config
-vltava topics --bootstrap-server $server --command-config $config --create --topic $topic --partitions 1
-trap 'vltava topics --bootstrap-server $server --command-config $config --delete --topic $topic' EXIT
+# With this client id, a cluster that has switched its clients to another one still makes the change.
+topics() { vltava topics --bootstrap-server $server --command-config <(echo "$(<$config)"; echo client.id=helm) "$@"; }
+topics --create --topic $topic --partitions 1
+trap 'topics --delete --topic $topic' EXIT
 vltava e2e-latency --bootstrap-server $server --command-config $config --topic $topic \
     --num-records 10 --producer-acks all --record-size 100
 ` }}

@@ -236,11 +236,12 @@ fn topics<'a>(
     let config = context.config.load_full();
     image.topics.iter().filter_map(move |topic| {
         let name = &*topic.name;
-        // Without a registry of this broker, a topic of that name belongs to a separate program.
-        let has_registry = config.schema_registry_listener().is_some();
+        // Without a registry in this broker, `_schemas` may belong to a separate program.
+        let is_of_own_registry = name == config.schema_registry_topic()
+            && (config.schema_registry_listener().is_some() || name != "_schemas");
         let is_internal = is_topic_of_nodes(name)
             || name == APPLIED_TOPIC
-            || (has_registry && name == config.schema_registry_topic())
+            || is_of_own_registry
             || name == config.audit_log_topic();
         let is_mirrored = mirrors::is_mirrored(image, name);
         let fence = switches::fence_of(image, topic.id);

@@ -14,8 +14,11 @@ use vltava_protocol::mirrors::switch::{Stage, Switch, SwitchId};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_runtime::faults::is_planted;
 
-/// The usual name of a schema registry's topic.
-const SCHEMAS: &str = "_schemas";
+/// Whether a topic has the kind of name that programs use for their own state. Some keep that for
+/// each cluster, as Cruise Control does, and others need it wherever they run, as Debezium does.
+fn may_belong_to_cluster(topic: &str) -> bool {
+    topic.starts_with("__") || topic == "_schemas"
+}
 
 /// The two clusters of a switch.
 #[derive(Clone, Debug, Default)]
@@ -113,19 +116,28 @@ impl Sides {
         SwitchStatus::Idle(last_serial.saturating_add(1))
     }
 
-    /// Whether the source has the topic of a separate schema registry, and it is not among `topics`.
-    pub fn leaves_schemas_behind(&self, topics: &[String]) -> bool {
-        self.source.topics.contains_key(SCHEMAS) && !topics.iter().any(|name| name == SCHEMAS)
+    /// The source's topics that its clients would miss at the destination, if only `topics` move.
+    /// While there is one, the clients cannot be sent on.
+    pub fn left_behind(&self, topics: &[String]) -> Vec<&str> {
+        let mut names = self.staying(topics);
+        names.retain(|name| !may_belong_to_cluster(name));
+        names
     }
 
-    /// The source's topics that its clients would miss at the destination, if only `topics` move.
-    /// A registry's topic does not count, because the link can copy the schemas in another way.
-    pub fn left_behind(&self, topics: &[String]) -> Vec<&str> {
+    /// The topics that stay at the source, and of which only the operator can say whether clients
+    /// would miss them.
+    pub fn doubtful_left_behind(&self, topics: &[String]) -> Vec<&str> {
+        let mut names = self.staying(topics);
+        names.retain(|name| may_belong_to_cluster(name));
+        names
+    }
+
+    fn staying(&self, topics: &[String]) -> Vec<&str> {
         let moving = BTreeSet::from_iter(topics);
         let left = self.source.topics.iter().filter(|(name, topic)| {
             let is_copy = (topic.is_mirrored || topic.fence.is_some())
                 && self.destination.topics.contains_key(*name);
-            !is_copy && !moving.contains(name) && *name != SCHEMAS
+            !is_copy && !moving.contains(name)
         });
         left.map(|(name, _)| name.as_str()).collect()
     }

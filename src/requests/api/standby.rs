@@ -270,9 +270,11 @@ impl Change<'_> {
     /// has no field for a message.
     fn refuse_reset(&self) -> Refused {
         let request: offset_commit::OffsetCommitRequest = self.request()?;
-        // A console consumer without `--group` makes up a group that nobody else uses.
-        let is_reset = request.generation_id_or_member_epoch < 0
-            && !request.group_id.starts_with("console-consumer-");
+        // Consumers with assigned partitions commit in the same way. Those of the REST proxy, and
+        // console consumers without `--group`, are reading this cluster's own copy of the records.
+        let is_reader = self.call.client_id.as_deref() == Some(injected::REST_CLIENT_ID)
+            || request.group_id.starts_with("console-consumer-");
+        let is_reset = request.generation_id_or_member_epoch < 0 && !is_reader;
         if !is_reset {
             return Ok(None);
         }

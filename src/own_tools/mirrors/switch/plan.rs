@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Failure, counted};
 use crate::link;
-use crate::mirrors::{SPREAD_MAX, properties};
+use crate::mirrors::{SPREAD_MAX, parse_patterns, properties};
 use crate::takeover::check::report::{Findings, Level, Report, list_some};
 use vltava_client::admin::groups;
 use vltava_client::admin::settings::{self, GROUP, Scope};
@@ -96,10 +96,13 @@ pub(super) async fn make(
     // If the user has deliberately left topics behind, no client is redirected.
     let is_partial_on_purpose = has_selected_topics && !moves_clients;
     if !is_partial_on_purpose {
-        judge_separate_registry(&mut findings, sides, link, &order.topics);
+        judge_doubtful_topics(&mut findings, parsed, sides, link, &order.topics)?;
         judge_clients(&mut findings, source, destination, &order.terms).await?;
         judge_group_settings(&mut findings, source, destination).await?;
-        judge_members(&mut findings, source).await.map_err(link::at_source)?;
+        if let Err(error) = judge_members(&mut findings, source).await {
+            let next = "ask as a user who may describe the groups";
+            findings.unchecked("offsets", "the members of groups", error.to_string(), next);
+        }
     }
 
     let from = source.bootstrap().join(",");
@@ -199,10 +202,7 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
                 "restart the clients of the moved topics with this cluster's address",
             )
         } else {
-            (
-                Level::Obstacle,
-                "mirror them by name, or delete them; --topics moves a part, without its clients",
-            )
+            (Level::Obstacle, "mirror or delete them; --topics moves a part, without its clients")
         };
         findings.add(
             level,
@@ -303,20 +303,42 @@ async fn judge_reversal(
     Ok(())
 }
 
-/// Names the topic of a schema registry that runs as a program of its own, unless that topic moves.
-/// The registry is a client like any other, and is sent on to the destination.
-fn judge_separate_registry(findings: &mut Findings, sides: &Sides, link: &Link, topics: &[String]) {
-    if !sides.leaves_schemas_behind(topics) {
-        return;
+/// Names the topics that stay behind because patterns leave them out, such as Debezium's heartbeats
+/// and the `_schemas` of a separate registry. Their programs are sent on like all other clients.
+fn judge_doubtful_topics(
+    findings: &mut Findings,
+    parsed: &Parsed,
+    sides: &Sides,
+    link: &Link,
+    topics: &[String],
+) -> Result<(), Failure> {
+    let exclude = parse_patterns(parsed, "exclude")?;
+    let mut accepted = Vec::new();
+    let mut overlooked = Vec::new();
+    for name in sides.doubtful_left_behind(topics) {
+        let is_excluded = exclude.as_ref().map_or(Ok(false), |list| list.includes(name))?;
+        let is_copied_otherwise = name == "_schemas" && link.is_on(SCHEMAS);
+        if is_excluded || is_copied_otherwise {
+            accepted.push(name);
+        } else {
+            overlooked.push(name);
+        }
     }
-    if link.is_on(SCHEMAS) {
-        let cause = "the link copies its schemas, but the topic itself stays at the source";
-        findings.difference("schemas", "_schemas", cause, "stop a separate registry that uses it");
-    } else {
-        let cause = "it stays at the source, and the registry that uses it would not find it here";
-        let next = "mirror it by its name with --start, or set mirror.schemas.enable=true";
-        findings.obstacle("schemas", "_schemas", cause, next);
+
+    if !overlooked.is_empty() {
+        findings.obstacle(
+            "clients",
+            list_some(overlooked),
+            "no pattern mirrors them, and the programs that use them would not find them here",
+            "mirror them by name with --start, or leave them behind with --exclude",
+        );
     }
+    if !accepted.is_empty() {
+        let next =
+            "stop the programs that use them, or keep those at the source with --keep-listener";
+        findings.difference("clients", list_some(accepted), "they stay at the source", next);
+    }
+    Ok(())
 }
 
 /// Adds the reasons why the source's clients could not go on at the destination.
