@@ -6,6 +6,7 @@
 //! It can be taken back until the destination has *decided* to take over. Without `--execute` a command
 //! only says what it would do.
 
+mod clients;
 mod plan;
 
 use std::time::{Duration, Instant};
