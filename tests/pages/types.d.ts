@@ -238,7 +238,7 @@ interface Answers {
   "user-delete": unknown;
   "tables": IcebergTable[];
   "clients": { clients: Client[]; since: Long; unknownBrokers: Record<string, string> };
-  "transactions": { open: Transaction[] };
+  "transactions": { open: Transaction[]; unchecked: number };
   "transaction-abort": unknown;
   "transaction-end": unknown;
   "acts": { acts: Act[]; notes: string[]; windowMs: number };

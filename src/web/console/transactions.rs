@@ -3,9 +3,11 @@
 //! A transaction that no coordinator knows hangs: it holds back `read_committed` consumers until somebody aborts it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::fault::Fault;
 use super::groups::topic_name;
@@ -26,6 +28,8 @@ use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
 const COMMITTED: i8 = 1;
 /// The most partitions in one request for offsets, so that a broker answers each within its timeout.
 const PARTITIONS_PER_REQUEST: usize = 1_000;
+/// After this long, the remaining partitions are reported as unchecked, so that the call ends in time.
+const SEARCH_MAX: Duration = Duration::from_secs(20);
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -67,11 +71,13 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
 }
 
 /// Lists the open transactions, each with its age, whether it `hangs` because no coordinator will
-/// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more.
+/// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more. `unchecked` counts the
+/// partitions about which nothing is known.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
-    let open = find_open(cluster).await?;
+    let Candidates { by_leader, unchecked } = find_held_back(cluster).await?;
+    let open = find_open(cluster, &by_leader).await?;
     if open.is_empty() {
-        return Ok(json!({"open": []}));
+        return Ok(json!({"open": [], "unchecked": unchecked}));
     }
 
     // The coordinator's state of each producer's transaction.
@@ -85,7 +91,7 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
     let sees_all = has_unlisted && sees_all_transactions(cluster).await?;
 
     // Check again: a transaction that has ended meanwhile is unknown to its coordinator, but does not hang.
-    let still_open = find_open(cluster).await?;
+    let still_open = find_open(cluster, &by_leader).await?;
     let rows = open.iter().map(|transaction| {
         let owner = owners.get(&transaction.producer_id).map(|(_, state)| state);
         let mut row = json!(transaction);
@@ -100,19 +106,27 @@ pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fa
             json!(is_open && since.is_some_and(|since| now - since >= TRANSACTION_USUAL_MS));
         row
     });
-    Ok(json!({"open": rows.collect::<Vec<_>>()}))
+    Ok(json!({"open": rows.collect::<Vec<_>>(), "unchecked": unchecked}))
 }
 
-/// The partitions that the user may see and that may have an open transaction, by their leaders.
+/// The result of the search for partitions that may have an open transaction.
+struct Candidates {
+    by_leader: BTreeMap<NodeId, Vec<TopicPartition>>,
+    /// The number of partitions that have no leader, or for which the search had no time left.
+    unchecked: usize,
+}
+
+/// Finds the partitions that the user may see and that may have an open transaction.
 ///
 /// A broker describes producers one partition at a time, which is too slow for all partitions of a
 /// large cluster. So this leaves out the partitions in which `read_committed` consumers can read to
 /// the end, unless all their records have been deleted.
-async fn find_held_back(
-    cluster: &mut Cluster,
-) -> Result<BTreeMap<NodeId, Vec<TopicPartition>>, Fault> {
+async fn find_held_back(cluster: &mut Cluster) -> Result<Candidates, Fault> {
+    let began = Instant::now();
+    let mut unchecked = 0;
     let mut led_partitions = Vec::new();
     for topic in cluster.metadata(None, false).await?.topics {
+        unchecked += topic.partitions.len();
         for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
             let place = TopicPartition::new(topic_name(&topic), partition.partition_index);
             led_partitions.push((place, partition.leader_id));
@@ -122,6 +136,11 @@ async fn find_held_back(
 
     let mut held_back: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for batch in led_partitions.chunks(PARTITIONS_PER_REQUEST) {
+        if began.elapsed() >= SEARCH_MAX {
+            break;
+        }
+        unchecked -= batch.len();
+
         let places: Vec<_> = batch.iter().map(|(place, _)| place.clone()).collect();
         // A broker knows the end of an idle log, but must open the log for the other two offsets.
         // So those are asked only of the partitions that have ever had a record.
@@ -144,15 +163,18 @@ async fn find_held_back(
             }
         }
     }
-    Ok(held_back)
+    Ok(Candidates { by_leader: held_back, unchecked })
 }
 
-/// The open transactions of all partitions that the user may see.
-async fn find_open(cluster: &mut Cluster) -> Result<Vec<Open>, Fault> {
+/// Asks each leader for the open transactions in its partitions.
+async fn find_open(
+    cluster: &mut Cluster,
+    by_leader: &BTreeMap<NodeId, Vec<TopicPartition>>,
+) -> Result<Vec<Open>, Fault> {
     let mut open = Vec::new();
-    for (leader, partitions) in find_held_back(cluster).await? {
-        let request = transactions::producers_request(&partitions);
-        for topic in cluster.node(leader).await?.ask(&request).await?.topics {
+    for (leader, partitions) in by_leader {
+        let request = transactions::producers_request(partitions);
+        for topic in cluster.node(*leader).await?.ask(&request).await?.topics {
             for partition in &topic.partitions {
                 for producer in &partition.active_producers {
                     // A negative offset means that the producer has no open transaction here.

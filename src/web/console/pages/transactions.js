@@ -30,7 +30,7 @@ function state({ hangs, isLong, ageMs }) {
 
 /** @param {Action} again */
 async function list(again) {
-  const { open } = await call("transactions");
+  const { open, unchecked } = await call("transactions");
   /** @param {Transaction} one */
   const age = (one) => Date.now() - Number(one.lastTimestamp);
   /** @param {Transaction} one */
@@ -46,7 +46,13 @@ async function list(again) {
     { title: "Last record", value: age, show: (one) => (age(one) < 0 ? time(one.lastTimestamp) : `${duration(age(one))} ago`), number: true },
     { title: "", show: (one) => stop(one) || "" },
   ];
-  return table({ label: "transactions", columns, rows: open, sort: 2, empty: "No transaction is open." });
+  const empty = unchecked ? "No transaction is open in the partitions that were checked." : "No transaction is open.";
+  const transactions = table({ label: "transactions", columns, rows: open, sort: 2, empty });
+  if (!unchecked) return transactions;
+
+  const warning = `Partitions that were not checked, because they have no leader or the search took too long: ${unchecked}. `
+    + "To search one topic, run vltava transactions find-hanging --topic NAME.";
+  return h("div", {}, h("p", { class: "warn" }, warning), transactions);
 }
 
 /**
