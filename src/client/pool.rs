@@ -1,6 +1,6 @@
 //! Connections to other nodes of the cluster, one to each address, opened when first needed and again when lost.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,8 @@ type Slot = Arc<tokio::sync::Mutex<Option<Arc<Connection>>>>;
 pub struct Pool {
     settings: Settings,
     /// A connection slot per address. The map's lock is held only for lookup, a slot's lock while it connects.
-    slots: Mutex<HashMap<String, Slot>>,
+    /// The map is sorted, so that a simulation with a seed closes the connections in the same order each time.
+    slots: Mutex<BTreeMap<String, Slot>>,
 }
 
 impl fmt::Debug for Pool {

@@ -12,7 +12,7 @@ mod sender;
 mod settings;
 mod transactions;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -100,7 +100,7 @@ pub struct Producer<T> {
     settings: Settings,
     topic: String,
     cluster: Cluster,
-    connections: HashMap<NodeId, Arc<Connection>>,
+    connections: BTreeMap<NodeId, Arc<Connection>>,
     /// The batches of each partition, by its index. Empty until the first record is sent.
     queues: Vec<Queue<T>>,
     /// The number of partitions in the latest metadata. There are more queues if the topic was recreated with fewer
@@ -158,7 +158,7 @@ impl<T: Send + 'static> Producer<T> {
             settings,
             topic: topic.to_owned(),
             cluster,
-            connections: HashMap::new(),
+            connections: BTreeMap::new(),
             queues: Vec::new(),
             partitions: 0,
             sticky: 0,
