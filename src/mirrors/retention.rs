@@ -50,6 +50,7 @@ impl Retention {
     /// Parses the retention settings from a DescribeConfigs response; none if it lacks one.
     pub(super) fn from_response(response: DescribeConfigsResponse) -> Option<Self> {
         let configs = response.results.into_iter().find(|result| result.error_code == 0)?.configs;
+        // The source may be another vendor's, so each value is translated into Kafka's.
         let text = |key: &str| {
             let reported = configs.iter().find(|config| config.name == key)?.value.as_deref()?;
             Some(kafka_value(key, reported))

@@ -72,7 +72,7 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
 
 /// Lists the open transactions, each with its age, whether it `hangs` because no coordinator will
 /// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more. `unchecked` counts the
-/// partitions about which nothing is known.
+/// partitions that have no leader, or that the search has not reached in time.
 pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
     let Candidates { by_leader, unchecked } = find_held_back(cluster).await?;
     let open = find_open(cluster, &by_leader).await?;
