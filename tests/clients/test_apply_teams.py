@@ -309,7 +309,7 @@ def test_the_settings_of_production_end_and_report_a_deleted_login(tmp_path: Pat
     with Site(tmp_path, **settings, **{"metrics.prometheus.listener": f"127.0.0.1:{metrics}"}) as site:
         site.until_listening(metrics)
         none_failed = 'failed_authentication_total{listener="USERS",networkProcessor="0"} 0\n'
-        until("the count of failed logins begins at 0", lambda: none_failed in scrape(metrics), 10)
+        until("the count of failed logins begins at 0", lambda: none_failed in scrape(metrics))
         site.do("topics --create --topic orders")
         site.do("configs --alter --user admin --add-config SCRAM-SHA-512=[password=admin]")
         until("the user is there", lambda: "SCRAM" in site.do("configs --describe --user admin"))
@@ -324,5 +324,7 @@ def test_the_settings_of_production_end_and_report_a_deleted_login(tmp_path: Pat
             finally:
                 thief.kill()
         assert none_failed not in scrape(metrics)
+        # The broker creates the topic in the background, when it writes its first events.
+        until("the audit topic is there", lambda: "audit" in site.do("topics --list").split())
         audited = "console-consumer --topic audit --from-beginning --exit-at-end"
         until("the refusal is audited", lambda: '"authentication","result":"denied"' in site.do(audited))
