@@ -91,7 +91,8 @@ def test_a_full_tenant_gets_the_same_story_from_errors_why_and_events(tmp_path: 
         assert not user(site, "bob").matching("a tenant")
         assert admin.matching("set quota.disk.shop.", "--topic shop.orders")
 
-        patient = "retries=1000 request.timeout.ms=500 linger.ms=0 delivery.timeout.ms=1000"
+        # The time must suffice for a login and a first refusal, also on a busy machine.
+        patient = "retries=1000 request.timeout.ms=5000 linger.ms=0 delivery.timeout.ms=5000"
         for properties in "retries=0", patient:
             options = [f"--command-property={one}" for one in properties.split()]
             refused = tool("console-producer", "--topic", "shop.orders", *options, *alice.options, given="tea")

@@ -38,6 +38,8 @@ def with_distinct_keys(nodes: Cluster) -> Topic:
     """A compacted topic on the brokers 2 and 3, with four segments of one batch."""
     topic = nodes.create([2, 3], settings=COMPACTED | SEGMENTED | {"min.compaction.lag.ms": 86_400_000})
     producer = nodes.producer(batch_num_messages=100, linger_ms=10_000)
+    # Records that wait for their topic's metadata may be sent one by one.
+    producer.list_topics(topic.name, timeout=60)
     for number in range(400):
         producer.produce(topic.name, value(number), str(number), 0, timestamp=BEGIN + number // 100 * 2000)
     assert producer.flush(60) == 0

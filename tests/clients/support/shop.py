@@ -10,6 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.dead_letters import write_letter
 from support.node import until
 from support.nodes import Nodes, combined
+from support.tiered_cluster import Brokers, Topic
 from support.web import Web, tool
 
 # A name that is wider than a phone, and has no place to break.
@@ -48,6 +49,11 @@ class Shop(Nodes):
         """The verdict of `vltava cluster status`."""
         return str(json.loads(tool("cluster", "status", "-b", self.address, "--json").stdout)["state"])
 
+    def until_known(self, *topics: str) -> None:
+        """Waits until each broker has the new topics in its metadata: a tool or the registry may ask any of them."""
+        views = [Topic(Brokers({broker: port}), topic) for broker, port in self.ports.items() for topic in topics]
+        until(f"all brokers know {topics}", lambda: all(view.state() for view in views))
+
     def fill(self) -> Self:
         client = {"bootstrap.servers": self.address}
         admin = AdminClient(client)
@@ -56,6 +62,7 @@ class Shop(Nodes):
         topics.append(NewTopic("dlq.jobs", 1, config={"errors.deadletterqueue.group.enable": "true"}))
         for created in admin.create_topics(topics).values():
             created.result(60)
+        self.until_known(*TOPICS, "dlq.jobs")
 
         limits = f"quota.disk.shop.={10 << 30},quota.partitions.shop.=50,quota.disk.ads.={1 << 30}"
         self.run(f"configs --alter --entity-type brokers --entity-default --add-config {limits}")
@@ -84,6 +91,7 @@ class Shop(Nodes):
     def start_slow_move(self, topic: str) -> Path:
         """Creates `topic` on broker 1, and starts a throttled move to broker 2. Returns the file with the plan."""
         self.run(f"topics --create --topic {topic} --replica-assignment 1")
+        self.until_known(topic)
         for _ in range(200):
             self.producer.produce(topic, "x" * 100_000)
         assert self.producer.flush(60) == 0
