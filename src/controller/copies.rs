@@ -11,7 +11,7 @@ use vltava_metadata::own_settings::{
     self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, group_copy_name, is_own, own_keys,
     topic_copy_name,
 };
-use vltava_metadata::{Image, mirrors};
+use vltava_metadata::{Image, masks, mirrors};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::setting::{TABLE, UNDO};
 use vltava_protocol::types::TopicId;
@@ -67,7 +67,7 @@ pub(super) fn with_copies(
     extended
 }
 
-/// Removes the duplicates and the mirror state of the deleted topic `id`.
+/// Removes the duplicates and the mirror state of the deleted topic `id`, and remembers its mask.
 fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
     let mut changes: Vec<Change> = own_keys(ResourceType::TOPIC)
         .chain([FORMER_ENCRYPTION_KEY])
@@ -78,6 +78,16 @@ fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
     // If the topic had the id of its source topic, note that, so that a new mirror gets another id.
     if mirrors::mirror_of(image, id).is_some_and(|mirror| mirror.source_topic == id) {
         changes.push((mirrors::retired_key(id), Some(true.to_string())));
+    }
+
+    // The next topic of this name inherits the mask (`crate::masks::inherit`). A topic without a
+    // mask removes what an earlier one has left.
+    if let Some(name) = image.topics.name(id) {
+        let mask = masks::settings_of(image, name);
+        for key in [masks::MASKED_TAGS, masks::EXCEPT] {
+            let value = mask.and_then(|settings| settings.get(key)).cloned();
+            changes.push((own_settings::former_mask_name(key, name), value));
+        }
     }
     changes
 }
@@ -131,13 +141,17 @@ fn changes_for_setting(
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
     // Compute the value that each duplicate should have. Start with `None`, which removes it, for
     // all that exist; the loops below fill in those that are still needed. The entries of mirrors,
-    // undo and tables share this storage but are not duplicates, so they are left alone.
+    // undo, tables and former masks share this storage but are not duplicates, so they are left
+    // alone.
     let mut wanted = image
         .configs
         .copies()
         .keys()
         .filter(|name| {
-            !mirrors::is_in_use(image, name) && !name.starts_with(UNDO) && !name.starts_with(TABLE)
+            !mirrors::is_in_use(image, name)
+                && !name.starts_with(UNDO)
+                && !name.starts_with(TABLE)
+                && !own_settings::is_former_mask(name)
         })
         .map(|name| (name.clone(), None))
         .collect_map();
@@ -258,6 +272,19 @@ mod tests {
         let image = through_kafka(&replayed(&image, vec![removal(1), topic(2)]));
         assert_eq!(image.configs.topic("t"), None);
         assert!(replayed(&image, catch_up(&image)).configs.copies().is_empty());
+    }
+
+    #[test]
+    fn a_deleted_topics_mask_is_remembered_until_a_namesake_without_one_is_deleted() {
+        let mask = set(ResourceType::TOPIC, "t", masks::MASKED_TAGS, Some("PII"));
+        let image = decided(&Image::default(), vec![topic(1), mask]);
+        let image = through_kafka(&decided(&image, vec![removal(1)]));
+        let remembered = own_settings::former_mask_name(masks::MASKED_TAGS, "t");
+        assert_eq!(image.configs.copies().get(&remembered).map(String::as_str), Some("PII"));
+        assert!(catch_up(&image).is_empty(), "a new controller keeps it");
+
+        let image = decided(&decided(&image, vec![topic(2)]), vec![removal(2)]);
+        assert!(image.configs.copies().is_empty());
     }
 
     #[test]

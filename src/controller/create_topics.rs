@@ -202,6 +202,7 @@ impl Machine {
         if is_restored && namesake.is_none() {
             self.check_name(&topic.name)?;
         }
+        crate::masks::inherit(self.image(), &self.config, &topic.name, &mut overrides)?;
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
 
         let mut partitions = self.new_partitions(topic)?;

@@ -12,9 +12,10 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{
     self, EXCEPT, KEY_TAG, MASKED_TAGS, PSEUDONYM_TAGS, SECRET, listed, tags_in,
 };
-use vltava_metadata::support;
+use vltava_metadata::{own_settings, support};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::types::list_items;
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
 
@@ -54,6 +55,51 @@ pub(crate) fn check_change(
         check_new(image, config, topic, &after)?;
     }
     Ok(records)
+}
+
+/// Adds to the `settings` of a new topic the mask of the deleted topic that had its name.
+///
+/// ACLs are given by name, and outlive a topic. Those who were allowed to read the old topic through
+/// its mask would otherwise read the new one in clear, as soon as any producer has created it. The
+/// fields that were approved are not inherited: the approval was given for the old topic's data.
+pub(crate) fn inherit(
+    image: &Image,
+    config: &Config,
+    topic: &str,
+    settings: &mut ConfigMap,
+) -> Result<(), ApiError> {
+    let former = |key| image.configs.copies().get(&own_settings::former_mask_name(key, topic));
+    let Some(former_tags) = former(MASKED_TAGS) else { return Ok(()) };
+    // Without an authorizer there are no ACLs that could outlive a topic, and no masks.
+    if !config.has_authorizer() {
+        return Ok(());
+    }
+
+    let mut tags = listed(settings, MASKED_TAGS);
+    let own_count = tags.len();
+    for tag in list_items(former_tags) {
+        if !tags.contains(&tag) {
+            tags.push(tag);
+        }
+    }
+    let inherits_tags = tags.len() > own_count;
+    let tags = tags.join(",");
+    if inherits_tags {
+        settings.insert(MASKED_TAGS.to_owned(), tags);
+    }
+
+    let had_approvals = former(EXCEPT).is_some_and(|list| list_items(list).next().is_some());
+    if had_approvals && listed(settings, EXCEPT).is_empty() {
+        settings.insert(EXCEPT.to_owned(), "none".to_owned());
+    }
+
+    check_new(image, config, topic, settings).map_err(|error| {
+        let why = format!(
+            "Topic '{topic}' inherits the mask of a deleted topic of that name. {}",
+            error.text()
+        );
+        ApiError::new(error.code, why)
+    })
 }
 
 /// Checks the `settings` of a topic that is new, or gets another masked tag. Refuses tags that are

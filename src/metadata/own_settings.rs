@@ -25,6 +25,10 @@ pub const ENCRYPTION_KEY: &str = "encryption.key";
 /// encrypted as the old ones are. [`NO_MASTER_KEY`] if the setting was deleted by name, which ends the encryption.
 pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
 
+/// The start of the entries that remember the mask of a deleted topic. They are named by the topic's
+/// name, because they are meant for the next topic of that name.
+const FORMER_MASK: &str = "former.masked.";
+
 /// The value that stands for unencrypted records.
 pub const NO_MASTER_KEY: &str = "none";
 
@@ -49,6 +53,17 @@ pub fn is_own(kind: ResourceType, key: &str) -> bool {
 /// The name of the duplicate of a topic's setting.
 pub fn topic_copy_name(key: &str, id: TopicId) -> String {
     format!("{TOPIC}{key}:{id}")
+}
+
+/// The name of the entry that remembers the setting `key`, which is `masked.tags` or
+/// `masked.except`, of the last deleted topic with this name.
+pub fn former_mask_name(key: &str, topic: &str) -> String {
+    format!("{TOPIC}former.{key}:{topic}")
+}
+
+/// Whether `name` is a [`former_mask_name`].
+pub fn is_former_mask(name: &str) -> bool {
+    name.strip_prefix(TOPIC).is_some_and(|rest| rest.starts_with(FORMER_MASK))
 }
 
 /// The name of the duplicate of a group's setting; none if it is too long for a record.

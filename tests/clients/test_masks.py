@@ -244,6 +244,26 @@ def test_only_a_user_with_the_right_lifts_a_mask(site: MaskedSite, broker: int) 
     until("the tags are gone", lambda: "masked.tags" not in described())
 
 
+def test_a_topic_that_is_made_anew_inherits_the_mask_and_no_approval(site: MaskedSite) -> None:
+    def make_anew() -> None:
+        site.run("topics", "--delete", "--topic", "anew")
+        site.run("topics", "--create", "--topic", "anew", "--replica-assignment", "1")
+        site.topic("anew").until_led_by(1)
+
+    schema_id = site.masked("anew", settings={"masked.except": "value.name"})
+    make_anew()
+    producer = site.producer()
+    producer.produce("anew", person(schema_id, 0))
+    assert producer.flush(60) == 0
+    served = site.batches_as("bob", "anew", 1)
+    assert SECRET.encode() not in served and b"person" not in served
+
+    site.run("configs", "--alter", "--topic", "anew", "--delete-config", "masked.tags,masked.except")
+    make_anew()
+    site.put("anew", people(schema_id, 1))
+    assert SECRET.encode() in site.batches_as("bob", "anew", 1)
+
+
 def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSite) -> None:
     site.masked("guarded")
     site.add_schema("unguarded-value", TAGGED)
