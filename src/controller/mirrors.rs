@@ -38,7 +38,7 @@ use vltava_protocol::extensions::setting;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
 use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{
-    ACTION, SEND_ALONE, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
+    ACTION, SEND_ALONE, SUCCESSOR, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
 };
 use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, is_topic_of_nodes};
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
@@ -247,6 +247,16 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
             let truncate = is_on(entry_of(resource, TRUNCATE));
             after.may_cut |= truncate;
             records = change_partition_states(image, topic, |stored| stored.recovered(truncate));
+
+            // The broker has found that the link now leads to a standby of the source. A switch
+            // that is under way needs the source with which it has begun.
+            if let Some(successor) = entry_of(resource, SUCCESSOR).and_then(Mirror::decode)
+                && successor.generation > before.generation
+                && successor.source_cluster.len() <= CLUSTER_ID_BYTES_MAX
+                && switch.is_none()
+            {
+                after.follow(successor);
+            }
         }
         ("pause" | "resume" | "recover", phase) => {
             let phase = phase.name();

@@ -11,7 +11,7 @@
 //! vltava.mirror:secret:<master key>                           the fingerprint of a secret for pseudonyms
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::image::Image;
@@ -123,6 +123,16 @@ pub fn mirror_of(image: &Image, id: TopicId) -> Option<Mirror> {
         return None;
     }
     Mirror::decode(copies.get(&topic_key(id))?)
+}
+
+/// The ids of `cluster` and of the clusters from which the mirrors of `link` have followed their
+/// topics to it. All of them count as one source.
+pub fn with_former_sources(image: &Image, link: &str, cluster: &str) -> BTreeSet<String> {
+    mirrors(image)
+        .filter(|(_, mirror)| mirror.link == link && mirror.source_cluster == cluster)
+        .flat_map(|(_, mirror)| mirror.former_clusters)
+        .chain([cluster.to_owned()])
+        .collect()
 }
 
 /// Whether a topic refuses writes, because it is mirrored and not stopped.

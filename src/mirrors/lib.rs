@@ -48,6 +48,7 @@ mod copying;
 mod cutting;
 mod dispatching;
 mod fetching;
+mod following;
 mod leading;
 mod link_coordinator;
 mod link_sync;

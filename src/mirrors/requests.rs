@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{link_sync, previewing, source, starting, switching};
+use crate::{following, link_sync, previewing, source, starting, switching};
 use vltava_client::identity;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::{ApiError, ErrorCode};
@@ -112,9 +112,10 @@ async fn try_alter(
             link_sync::owner::stamp(call, resource);
         }
 
-        let is_start = resources.first().is_some_and(|resource| {
-            resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
-        });
+        let first_topic = resources.first().filter(|resource| resource.resource_type == TOPIC);
+        let action = first_topic.and_then(|resource| entry_of(resource, ACTION));
+        let is_start = action == Some("start");
+        let is_recovery = action == Some("recover");
         // Only a request that a broker has forwarded in an envelope has `misdirected` set.
         let is_forwarded = call.session.misdirected.is_some();
         if is_start && call.session.kind == ListenerKind::Broker {
@@ -123,6 +124,8 @@ async fn try_alter(
             // The request has reached a controller directly, so no broker has checked its plan
             // against the source. Only another node may send such a request.
             call.check_cluster(&permissions::ALTER_PARTITION).await?;
+        } else if is_recovery && call.session.kind == ListenerKind::Broker {
+            Box::pin(following::add_successors(&call.context, resources)).await;
         }
     } else {
         return Err(invalid(SEND_ALONE));

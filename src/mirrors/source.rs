@@ -184,7 +184,10 @@ pub(super) fn identify<'a>(
     let cluster = metadata.cluster_id.as_deref();
     let wanted = &mirror.source_cluster;
     if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
-        return Err(Missing::Permanent(format!("The source is cluster {cluster}, not {wanted}.")));
+        return Err(Missing::Permanent(format!(
+            "The source is cluster {cluster}, not {wanted}. If it is the standby of that cluster, \
+             go on from it with --recover."
+        )));
     }
 
     let topic =
@@ -319,6 +322,41 @@ impl Opened {
             self.mirrored = Some(by_name.collect_map());
         }
         Ok(self.mirrored.get_or_insert_default())
+    }
+
+    /// Returns the new source of the local topic `name`, if the link leads to another cluster than
+    /// that of its `mirror`, and that cluster's topic is a copy of the same topic.
+    pub(super) async fn successor(
+        &mut self,
+        context: &Context,
+        name: &str,
+        mirror: &Mirror,
+    ) -> Option<Mirror> {
+        let cluster = self.metadata.cluster_id.clone()?;
+        if cluster == mirror.source_cluster || cluster == context.cluster_id {
+            return None;
+        }
+        let source_name = self.names.get(name)?.clone();
+        let id = answered(listed(&self.metadata, &source_name), &source_name).ok()?.topic_id;
+
+        // A standby's topic usually has the id of its source. If not, its mirror state names that id.
+        let their_mirrors = self.mirrored().await.ok();
+        let theirs = their_mirrors.and_then(|all| all.get(&source_name)).map(|topic| &topic.mirror);
+        let is_copy = id == mirror.source_topic
+            || theirs.is_some_and(|theirs| {
+                is_mirror_of(theirs, &mirror.source_cluster, mirror.source_topic)
+            });
+        let is_from_here = theirs.is_some_and(|theirs| {
+            theirs.source_cluster == context.cluster_id && theirs.phase != Phase::Stopped
+        });
+        if !is_copy || is_from_here || mirror.source_topic.is_zero() {
+            return None;
+        }
+
+        // Like a start, this gets a higher generation than both clusters know.
+        let their_generation = theirs.map_or(-1, |theirs| theirs.generation);
+        let generation = mirror.generation.max(their_generation).saturating_add(1);
+        Some(Mirror { source_cluster: cluster, source_topic: id, generation, ..mirror.clone() })
     }
 
     /// Plans the start of the mirror for the local topic `name`: its source, its number of partitions

@@ -299,6 +299,28 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
     assert east.committed("reads-the-standby", "orders", 1) == [3]
 
 
+def test_a_hub_follows_a_region_to_its_standby_only_on_request(sides: Sides) -> None:
+    east, west = sides
+    hub = Side(east.stage, "hub", "")
+    assert east.register("orders-value") == 200
+    settings = {"mirror.topic.prefix": "eu.", "mirror.schemas.enable": "true", "mirror.sync.interval.ms": 100}
+    hub.link = Link("eu", east, hub).configure("--create", settings)
+    west.link.configure("--alter", {"mirror.schemas.enable": "true"})
+    hub.link.ask("--start", "--topics", "orders")
+    hub.link.until("eu.orders", "it has caught up", lambda found: found[0]["lag"] == 0)
+    assert (done := west.switch()).returncode == 0, done
+    east.node.kill()
+    assert west.write("orders", 5)
+
+    Link("eu", west, hub).configure("--alter", {})
+    until("the mirror fails", lambda: "go on from it with --recover" in hub.tool("cluster-mirrors --describe"))
+    hub.link.ask("--recover")
+    until("it goes on", lambda: hub.tool("get-offsets --topic eu.orders").strip() == "eu.orders:0:15")
+    schema = {"schema": '"long"'}
+    west.registry.ok("POST", "/subjects/orders-value/versions", schema)
+    until("schemas go on too", lambda: hub.registry.call("GET", "/subjects/eu.orders-value/versions/2").status == 200)
+
+
 def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
     east, west = sides
     east.create("payments", 1)

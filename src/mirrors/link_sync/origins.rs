@@ -138,6 +138,7 @@ impl Round<'_> {
             mirror.link != self.link.name
                 || !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)
         });
+        let sources = mirrors::with_former_sources(&image, &self.link.name, &side.id);
         let mut gone = BTreeSet::new();
         for (item, (_, copied_from)) in recorded {
             // Schemas are never removed.
@@ -147,7 +148,7 @@ impl Round<'_> {
             if !ours.contains(item) {
                 // Both the original and the copy are gone, so their entry can go too.
                 changes.push((item, None));
-            } else if is_standby && copied_from == side.id {
+            } else if is_standby && sources.contains(copied_from) {
                 gone.insert(item.to_owned());
             }
         }

@@ -101,11 +101,12 @@ impl Reading {
         let image = context.image();
         let filter = link.filter("schemas");
         // Another cluster may have taken the source's address, and its ids mean other schemas.
+        let sources = mirrors::with_former_sources(&image, &link.name, &self.cluster);
         let from_other_cluster =
             mirrors::mirrors(&image).map(|(_, mirror)| mirror).find(|mirror| {
                 mirror.link == link.name
                     && mirror.source_name.is_some()
-                    && mirror.source_cluster != self.cluster
+                    && !sources.contains(&mirror.source_cluster)
             });
         if let Some(mirror) = from_other_cluster {
             let why = format!(

@@ -19,6 +19,9 @@ use crate::wire::messages::incremental_alter_configs::{AlterConfigsResource, Alt
 pub const ACTION: &str = "action";
 /// The config entry by which a mirror request allows records to be truncated.
 pub const TRUNCATE: &str = "truncate";
+/// The config entry by which a broker tells the controller that a recovered mirror has a new source
+/// cluster. Its value is an encoded [`state::Mirror`].
+pub const SUCCESSOR: &str = "successor";
 /// The entry of a start that names the source's topic, if the link's prefix alone does not lead to it.
 pub const SOURCE_NAME: &str = "source.name";
 /// The entry of a sync status that holds the link's user name at the source.

@@ -11,6 +11,8 @@ use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId};
 /// The most aborted transactions that a stop lists for one partition.
 pub const ABORTED_LISTED_MAX: usize = 500;
 const REASON_CHARS_MAX: usize = 1_000;
+/// The most former sources that a mirror remembers.
+const FORMER_CLUSTERS_MAX: usize = 8;
 
 /// Parses the value of the line `name=value` in `text`. Returns `None` if it is missing or invalid.
 fn field<T: FromStr>(text: &str, name: &str) -> Option<T> {
@@ -122,12 +124,26 @@ pub struct Mirror {
     pub handover: Option<Handover>,
     /// The topic's name at the source, if its link renames topics.
     pub source_name: Option<String>,
+    /// The clusters that were the source before the mirror has followed its topic to a standby,
+    /// the latest first.
+    pub former_clusters: Vec<String>,
 }
 
 impl Mirror {
     /// Returns the topic's name at the source. `here` is its name in this cluster.
     pub fn name_at_source<'a>(&'a self, here: &'a str) -> &'a str {
         self.source_name.as_deref().unwrap_or(here)
+    }
+
+    /// Takes the source of `successor` in the place of the present one.
+    pub fn follow(&mut self, successor: Self) {
+        let former = std::mem::replace(&mut self.source_cluster, successor.source_cluster);
+        self.source_topic = successor.source_topic;
+        self.generation = successor.generation;
+
+        self.former_clusters.retain(|cluster| *cluster != self.source_cluster);
+        self.former_clusters.insert(0, former);
+        self.former_clusters.truncate(FORMER_CLUSTERS_MAX);
     }
 
     /// The name under which the registry knows the source's schemas: the link's context, or else the source's id.
@@ -162,6 +178,9 @@ impl Mirror {
         put(&mut text, "in.order", Some(self.is_in_order));
         put(&mut text, "handover", self.handover.map(Handover::name));
         put(&mut text, "source.name", self.source_name.as_ref());
+        for cluster in &self.former_clusters {
+            put(&mut text, "former.cluster", Some(cluster));
+        }
         text
     }
 
@@ -177,6 +196,11 @@ impl Mirror {
             is_in_order: field(text, "in.order")?,
             handover: field::<String>(text, "handover").as_deref().and_then(Handover::from_name),
             source_name: field(text, "source.name"),
+            former_clusters: text
+                .lines()
+                .filter_map(|line| line.strip_prefix("former.cluster="))
+                .map(str::to_owned)
+                .collect(),
         })
     }
 }
@@ -564,6 +588,18 @@ mod tests {
         assert_eq!(Status::decode(2, &status.encode()), status);
         let forged = Stored { failure: Some("a\nkeep=1@1".to_owned()), ..Stored::default() };
         assert_eq!(Stored::decode(&forged.encode()).keep, None);
+    }
+
+    #[test]
+    fn a_mirror_remembers_each_former_source_once() {
+        let at = |cluster: &str| Mirror { source_cluster: cluster.to_owned(), ..Mirror::default() };
+        let mut mirror = at("east");
+        for cluster in ["west", "north", "east"] {
+            mirror.follow(at(cluster));
+        }
+        assert_eq!(mirror.source_cluster, "east");
+        assert_eq!(mirror.former_clusters, ["north", "west"]);
+        assert_eq!(Mirror::decode(&mirror.encode()), Some(mirror));
     }
 
     #[test]

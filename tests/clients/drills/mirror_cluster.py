@@ -20,7 +20,11 @@ from support.node import VLTAVA, binary, free_ports, until, write_properties
 from support.nodes import BOTH, Nodes
 
 TIMEOUT = 60
-CLUSTER_IDS = {"source": "4L6g3nShT-eMCtK--X86sw", "destination": "MkU3OEVBNTcwNTJENDM2Qg"}
+CLUSTER_IDS = {
+    "source": "4L6g3nShT-eMCtK--X86sw",
+    "destination": "MkU3OEVBNTcwNTJENDM2Qg",
+    "hub": "q1Sh-9_ISia_zwGINzRvyQ",
+}
 # Kafka's console consumer.
 JAVA_TOOLS = (f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",)
 
