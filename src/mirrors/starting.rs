@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use crate::link_sync::schemas::{self, Lacking};
 use crate::source::{Opened, Plan, refused, source_error};
-use crate::topic_settings::{self, Extent, Rules, Theirs};
+use crate::topic_settings::{self, Extent, Rules, Theirs, storage_kind};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
+use vltava_client::mirrors::questions;
 use vltava_client::{ClientError, Cluster, identity};
 use vltava_config::master_key;
 use vltava_metadata::configs::ConfigMap;
@@ -19,7 +20,8 @@ use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
-use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, remote_kind};
+use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED};
+use vltava_protocol::mirrors::questions::{BucketQuestion, fingerprint};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
 use vltava_protocol::types::is_topic_of_nodes;
 use vltava_requests::api::context::Context;
@@ -72,6 +74,11 @@ pub(super) async fn plan_all(
         lacking = Box::pin(compared).await;
     }
 
+    let has_remote_topics =
+        source_settings.topics.values().flatten().any(|theirs| storage_kind(theirs).is_some());
+    let may_share_bucket =
+        has_remote_topics && !has_other_bucket(context, &mut opened.source).await;
+
     let mut plans = Vec::new();
     for &(name, _) in names {
         let planned = opened.plan(context, image, name).await;
@@ -88,7 +95,9 @@ pub(super) async fn plan_all(
                     Err(ClientError::Protocol("The source returned no settings.".to_owned()))
                 })
                 .map_err(source_error)?;
-            check_storage(&source_name, &theirs, &opened.link)?;
+            if !rules.copies_tiering(&theirs) {
+                check_storage(&source_name, &theirs, &opened.link)?;
+            }
             if rules.copies_masks(&theirs) {
                 let incomplete = lacking.as_ref().map(|lacking| &lacking.incomplete);
                 check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
@@ -123,8 +132,7 @@ pub(super) async fn plan_all(
                 || upstream
                     .is_some_and(|upstream| upstream.mirror.source_cluster == context.cluster_id);
             let is_renamed = plan.mirror.source_name.is_some();
-            let uses_bucket =
-                remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str())).is_some();
+            let uses_bucket = may_share_bucket && storage_kind(&theirs).is_some();
             plan.keeps_id = !is_from_here && !is_renamed && !uses_bucket;
             // The generation counts the starts of mirrors, and goes on from that of the source.
             plan.mirror.generation =
@@ -215,13 +223,27 @@ async fn encryption_key(source: &mut Cluster) -> Option<String> {
     answer.results.pop()?.configs.pop()?.value
 }
 
+/// The fingerprint of the place in which this cluster keeps tiered topics, if it has one.
+pub(super) fn own_bucket(context: &Context) -> Option<String> {
+    let tier = context.partitions.tier()?;
+    Some(fingerprint(tier.storage.bucket_and_prefix().as_bytes()))
+}
+
+/// Whether both clusters have tiered storage, and certainly in different places. Only a source that
+/// runs Vltava can tell.
+async fn has_other_bucket(context: &Context, source: &mut Cluster) -> bool {
+    let Some(ours) = own_bucket(context) else { return false };
+    let answer = Box::pin(questions::ask(source, &BucketQuestion)).await;
+    answer.is_ok_and(|answer| answer.bucket.is_some_and(|theirs| theirs != ours))
+}
+
 /// Refuses a topic whose records are in object storage at the source, unless the link allows it.
 fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiError> {
-    match remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str())) {
+    match storage_kind(theirs) {
         Some(kind) if !link.filter("remote.topics").matches(name) => Err(refused(format!(
             "Topic '{name}' is {kind} at the source. Unless it is tiered here, its mirror keeps all records on this \
              cluster's disks, and a failback may be impossible. To accept that, name it in {REMOTE_TOPICS} of the \
-             cluster mirror."
+             cluster mirror. If this cluster has tiered storage, {TIERED}=true tiers the mirrors of tiered topics."
         ))),
         _ => Ok(()),
     }

@@ -47,6 +47,7 @@ private! {
     "switch-answer-shards": answers::ShardsAnswer,
     "switch-answer-side": answers::SideAnswer,
     "switch-answer-topics": answers::TopicsAnswer,
+    "switch-bucket-answer": answers::BucketAnswer,
     "switch-id": switch::SwitchId,
     "switch-probe-answer": answers::ProbeAnswer,
     "switch-question": questions::Question,

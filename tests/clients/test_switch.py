@@ -26,6 +26,17 @@ SYNC = {"mirror.sync.interval.ms": 100, "mirror.acls.include": ".*", "mirror.quo
 GRANT = "--allow-principal User:app --operation Write --topic orders"
 HEARTBEATS = "__debezium-heartbeat.shop"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+TIERING = {
+    "remote.log.storage.system.enable": "true",
+    "remote.log.storage.manager.class.name": "io.aiven.kafka.tieredstorage.RemoteStorageManager",
+    "rsm.config.storage.backend.class": "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
+    "rsm.config.chunk.size": 4096,
+    "rlmm.config.remote.log.metadata.topic.replication.factor": 1,
+    "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
+    "remote.log.manager.task.interval.ms": 50,
+    "log.retention.check.interval.ms": 50,
+    "log.initial.task.delay.ms": 0,
+}
 
 
 class Side(Region):
@@ -33,7 +44,7 @@ class Side(Region):
 
     link: Link
 
-    def __init__(self, stage: Stage, name: str, users: str) -> None:
+    def __init__(self, stage: Stage, name: str, users: str, is_tiered: bool = False) -> None:
         super().__init__(stage, name)
         [self.app] = free_ports(1)
         self.node.add_listener("APP", self.app, self.app, "SASL_PLAINTEXT")
@@ -47,6 +58,10 @@ class Side(Region):
             "inter.broker.listener.name": "APP",
             "sasl.mechanism.inter.broker.protocol": "PLAIN",
         }
+        if is_tiered:
+            self.bucket = stage.directory / f"{name}-bucket"
+            self.bucket.mkdir()
+            self.node.settings |= TIERING | {"rsm.config.storage.root": self.bucket}
         self.format().start()
 
     def tool(self, line: str) -> str:
@@ -297,6 +312,40 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
     east.tool(f"{reset} --command-config {properties}")
     assert (way_back := east.switch()).returncode == 0, way_back
     assert east.committed("reads-the-standby", "orders", 1) == [3]
+
+
+def test_tiered_topics_switch_there_and_back(tmp_path: Path) -> None:
+    with stage_in(tmp_path) as stage:
+        east, west = (Side(stage, name, "", is_tiered=True) for name in ("source", "destination"))
+        east.link = Link("back", west, east)
+        west.link = Link("there", east, west).configure("--create", SYNC | {"mirror.tiered.topics.enable": "true"})
+        tiered = "remote.storage.enable=true,local.retention.ms=1"
+        for topic in ("orders", "plain"):
+            east.create(topic, 1)
+        east.tool(f"configs --alter --topic orders --add-config {tiered}")
+
+        def write_and_upload(side: Side, end: int) -> None:
+            """Waits until not even the last batch is left on the disk."""
+            assert side.write("orders", 10) and side.write("plain", 10)
+            local_start = "get-offsets --topic orders --time earliest-local"
+            until("all records are remote", lambda: side.tool(local_start).strip() == f"orders:0:{end}")
+
+        write_and_upload(east, 10)
+        west.mirror("orders")
+        west.mirror("plain")
+        west.tool(f"configs --alter --topic plain --add-config {tiered}")
+        there = west.switch()
+        assert there.returncode == 0 and "warning" not in there.stderr and "franz-go" not in there.stdout, there
+        assert "plain: they are tiered only here" in there.stdout
+
+        write_and_upload(west, 20)
+        back = east.switch()
+        assert back.returncode == 0 and "warning" not in back.stderr, back
+        write_and_upload(east, 30)
+        for side in (east, west):
+            read = "console-consumer --topic orders --partition 0 --offset earliest --max-messages 30"
+            assert side.tool(read).split() == ["x"] * 30
+        assert west.check().returncode == 0
 
 
 def test_a_hub_follows_a_region_to_its_standby_only_on_request(sides: Sides) -> None:

@@ -16,22 +16,23 @@ mod producers;
 use std::collections::BTreeMap;
 
 use crate::link_sync::{self, origins};
-use crate::offering;
 use crate::requests::invalid;
 use crate::source::{Opened, source_error};
+use crate::{offering, starting};
 use vltava_client::admin;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::answers::{
-    AdmitsAnswer, BrokersAnswer, Done, LoginsAnswer, MirroredAnswer, OriginsAnswer, PeersAnswer,
-    ProbeAnswer, SchemasAnswer, Side, SideAnswer, Topic, TopicsAnswer,
+    AdmitsAnswer, BrokersAnswer, BucketAnswer, Done, LoginsAnswer, MirroredAnswer, OriginsAnswer,
+    PeersAnswer, ProbeAnswer, SchemasAnswer, Side, SideAnswer, Topic, TopicsAnswer,
 };
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::{
-    AdmitsQuestion, BrokersQuestion, EndsQuestion, ExportQuestion, ImportQuestion, LoginsQuestion,
-    MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, ProbeQuestion, Question,
-    RegistryQuestion, SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion, TypedQuestion,
+    AdmitsQuestion, BrokersQuestion, BucketQuestion, EndsQuestion, ExportQuestion, ImportQuestion,
+    LoginsQuestion, MirroredQuestion, OfferQuestion, OriginsQuestion, PeersQuestion, ProbeQuestion,
+    Question, RegistryQuestion, SchemasQuestion, SideQuestion, SyncQuestion, TopicsQuestion,
+    TypedQuestion,
 };
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
@@ -63,7 +64,7 @@ async fn authorize_question(call: &Call, question: &Question) -> Result<(), Erro
             let config = call.context.config.load_full();
             call.check(&permissions::FETCH, config.schema_registry_topic()).await
         }
-        Question::Brokers | Question::Origins(_) => {
+        Question::Brokers | Question::Bucket | Question::Origins(_) => {
             call.check_cluster(&permissions::DESCRIBE_CONFIGS).await
         }
         _ => authorize(call).await,
@@ -141,6 +142,9 @@ pub(super) async fn answer(call: &Call, question: Question) -> Result<String, Ap
         Question::Probe(ProbeQuestion(link)) => {
             let is_silent = Box::pin(failover::is_source_silent(context, &image, &link)).await?;
             reply::<ProbeQuestion>(ProbeAnswer { is_silent })
+        }
+        Question::Bucket => {
+            reply::<BucketQuestion>(BucketAnswer { bucket: starting::own_bucket(context) })
         }
         Question::Offer(OfferQuestion { link, address }) => {
             offering::accept(call, &link, address)?;

@@ -15,7 +15,7 @@ use vltava_config::{Config, validate_topic_values};
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{self, EXCEPT, KEY_TAG, KEY_TYPE, MASKED_TAGS, PSEUDONYM_TAGS};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::mirrors::link::{Filter, Link};
+use vltava_protocol::mirrors::link::{Filter, Link, REMOTE_STORAGE, TIERED, remote_kind};
 use vltava_protocol::mirrors::vendors::kafka_value;
 use vltava_protocol::types::list_items;
 
@@ -28,6 +28,8 @@ pub(super) const RETAINING: [&str; 6] = [
     "retention.bytes",
     "retention.ms",
 ];
+/// The settings that decide how much of a tiered topic stays on the brokers' disks.
+pub(super) const LOCAL_RETENTION: [&str; 2] = ["local.retention.bytes", "local.retention.ms"];
 const TIMESTAMP_LIMITS: [&str; 2] =
     ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 /// Kafka's single limit for past and future timestamps before 4.0.
@@ -95,6 +97,11 @@ pub(super) fn modernize(theirs: &mut Theirs) {
     }
 }
 
+/// `tiered` or `diskless` for a topic whose records are in object storage at the source.
+pub(crate) fn storage_kind(theirs: &Theirs) -> Option<&'static str> {
+    remote_kind(|key| theirs.get(key).map(|setting| setting.value.as_str()))
+}
+
 /// The reason why this cluster cannot take a value.
 fn refusal(key: &str, value: &str) -> Option<String> {
     validate_topic_values(&[(key.to_owned(), value.to_owned())].into()).err()
@@ -105,6 +112,8 @@ pub(crate) struct Rules {
     defaults: ConfigMap,
     filter: Filter,
     has_authorizer: bool,
+    /// Whether the link tiers the mirrors of tiered topics, and this cluster can.
+    tiers: bool,
     /// The settings that the link gives its new topics.
     from_link: Changes,
 }
@@ -117,6 +126,7 @@ impl Rules {
             defaults,
             filter: link.filter("topic.properties"),
             has_authorizer: config.has_authorizer(),
+            tiers: link.is_on(TIERED) && config.remote_log_storage_system_enable(),
             from_link: link
                 .topic_settings()
                 .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
@@ -129,6 +139,43 @@ impl Rules {
         let mut copied = self.copied(theirs);
         copied
             .any(|(key, setting)| key == MASKED_TAGS && list_items(&setting.value).next().is_some())
+    }
+
+    /// Whether the topic is tiered at the source, and becomes tiered here. Other vendors can tier a
+    /// compacted topic, but Kafka cannot.
+    pub(crate) fn copies_tiering(&self, theirs: &Theirs) -> bool {
+        let is_compacted =
+            theirs.get("cleanup.policy").is_some_and(|setting| setting.value.contains("compact"));
+        self.tiers
+            && storage_kind(theirs) == Some("tiered")
+            && !is_compacted
+            && self.filter.matches(REMOTE_STORAGE)
+    }
+
+    /// The changes that make a topic tiered like its source. Tiering is never turned off, because
+    /// that deletes the remote segments.
+    fn tiering(&self, theirs: &Theirs, ours: Option<&ConfigMap>) -> Changes {
+        let our_value = |key: &str| ours.and_then(|ours| ours.get(key));
+        let mut changes = Changes::new();
+        if our_value(REMOTE_STORAGE).is_none_or(|value| !value.trim().eq_ignore_ascii_case("true"))
+        {
+            changes.push((REMOTE_STORAGE.to_owned(), Some("true".to_owned())));
+        }
+
+        for key in LOCAL_RETENTION {
+            let Some(setting) = theirs.get(key) else { continue };
+            // A local limit must not exceed the total one, so it follows only if that one does.
+            let total_key = key.trim_start_matches("local.");
+            let is_copied = self.filter.matches(key) && self.filter.matches(total_key);
+            let present = our_value(key).or(self.defaults.get(key));
+            if is_copied
+                && present != Some(&setting.value)
+                && refusal(key, &setting.value).is_none()
+            {
+                changes.push((key.to_owned(), Some(setting.value.clone())));
+            }
+        }
+        changes
     }
 
     /// The source's settings that mirrors copy, and that the link does not exclude.
@@ -191,6 +238,10 @@ impl Rules {
             }
         }
 
+        // Uploaded records cannot be truncated, so tiering waits until the logs are known to agree.
+        if self.copies_tiering(theirs) && extent == Extent::All {
+            changes.extend(self.tiering(theirs, ours));
+        }
         if self.copies_masks(theirs) && self.has_authorizer {
             // The exceptions, pseudonyms and key tags that refine the masks.
             changes.extend(mask_details(theirs, ours.unwrap_or(&ConfigMap::new())));
@@ -247,10 +298,8 @@ impl Rules {
         let is_compacted =
             theirs.get("cleanup.policy").is_some_and(|setting| setting.value.contains("compact"))
                 && self.filter.matches("cleanup.policy");
-        let from_link = self
-            .from_link
-            .iter()
-            .filter(|(key, _)| !is_compacted || key != "remote.storage.enable");
+        let from_link =
+            self.from_link.iter().filter(|(key, _)| !is_compacted || key != REMOTE_STORAGE);
         settings.retain(|(key, _)| self.from_link.iter().all(|(link_key, _)| link_key != key));
         settings.extend(from_link.cloned());
         settings
@@ -395,6 +444,22 @@ mod tests {
         let taken = "message.timestamp.after.max.ms=7 message.timestamp.before.max.ms=7";
         assert_eq!(changes(&source, &[], Extent::All), format!("{taken} retention.ms=-1"));
         assert!(rules("").refused(&theirs(&source)).unwrap().contains("segment.bytes"));
+    }
+
+    #[test]
+    fn a_tiered_topic_is_tiered_here_on_request_and_stays_so() {
+        let tiering = Rules { tiers: true, ..rules("") };
+        let tiered = theirs(&[(REMOTE_STORAGE, "true"), ("local.retention.ms", "5")]);
+        let both = "remote.storage.enable=true local.retention.ms=5";
+        assert_eq!(text(tiering.changes(&tiered, None, Extent::All)), both);
+        assert_eq!(text(tiering.changes(&tiered, None, Extent::NoLoss)), "");
+        assert_eq!(text(rules("").changes(&tiered, None, Extent::All)), "");
+
+        let ours = [(REMOTE_STORAGE.to_owned(), "true".to_owned())].into_iter().collect();
+        let no_longer = theirs(&[(REMOTE_STORAGE, "false")]);
+        assert_eq!(text(tiering.changes(&no_longer, Some(&ours), Extent::All)), "");
+        let compacted = theirs(&[("redpanda.remote.write", "true"), ("cleanup.policy", "compact")]);
+        assert!(!tiering.copies_tiering(&compacted));
     }
 
     #[test]

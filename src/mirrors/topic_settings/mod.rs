@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-pub(super) use self::machine::{Changes, Extent, Rules, Theirs};
-use self::machine::{RETAINING, Setting, TIMESTAMP_DIFFERENCE, widest};
+pub(super) use self::machine::{Changes, Extent, Rules, Theirs, storage_kind};
+use self::machine::{LOCAL_RETENTION, RETAINING, Setting, TIMESTAMP_DIFFERENCE, widest};
 use vltava_client::admin::settings::{self, Scope};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::keys::{Mark, TOPIC, marked};
@@ -46,6 +46,7 @@ fn request<'a>(names: impl IntoIterator<Item = &'a String>) -> DescribeConfigsRe
         .into_iter()
         .chain(others)
         .chain(switches)
+        .chain(LOCAL_RETENTION)
         .chain(strategies)
         .chain(masks::DETAILS)
         .chain([TIMESTAMP_DIFFERENCE, ENCRYPTION_KEY])

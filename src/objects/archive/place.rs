@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::layout::LOG;
 use super::{Archive, Error, SegmentKey};
-use crate::object_store::Found;
+use crate::object_store::{Found, Place};
 
 /// How long a start waits for the store.
 const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -36,6 +36,18 @@ impl Archive {
             }
         }
         if needed.is_empty() { needed } else { format!("{}\n{needed}", self.place_line()) }
+    }
+
+    /// The name of the bucket, and the prefix of all keys. Two clusters for which these differ do not
+    /// share objects. The endpoint is left out, because one store can have several.
+    pub fn bucket_and_prefix(&self) -> String {
+        let bucket = match &self.0.settings.place {
+            Place::Bucket(bucket) => bucket.place.clone(),
+            Place::Azure(container) => container.place.clone(),
+            Place::Gcs(bucket) => bucket.place.clone(),
+            Place::Directory { root, .. } => root.display().to_string(),
+        };
+        format!("{}/{}", bucket.trim_end_matches('/'), self.0.settings.layout.prefix())
     }
 
     /// The first line of a note: where the settings lead.

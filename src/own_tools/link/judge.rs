@@ -374,10 +374,14 @@ fn compare_features(
         notes.add(Difference, "clients", name, cause, next);
     }
 
-    // A topic whose records are in an object store at the source is mirrored onto local disks.
-    if let Some(kind) = remote_kind(|key| in_source.settings.get(key).map(String::as_str)) {
+    // A topic whose records are in an object store only at the source is mirrored onto local disks.
+    let storage = |topic: &Topic| remote_kind(|key| topic.settings.get(key).map(String::as_str));
+    if let Some(kind) = storage(in_source)
+        && storage(in_destination) != Some(kind)
+    {
         let cause = format!(
-            "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
+            "{kind} at the source: all records are on the disks here, and after a failover there may be no way \
+             back into the source's topic"
         );
         let (level, next) = if accepted.remote_topics.matches(name) {
             (Difference, "watch the free disk space")

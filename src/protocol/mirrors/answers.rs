@@ -183,6 +183,15 @@ pub struct ProbeAnswer {
     pub is_silent: bool,
 }
 
+/// Where the cluster keeps the segments of its tiered topics.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BucketAnswer {
+    /// The [`super::questions::fingerprint`] of the bucket's name and the prefix. `None` without
+    /// tiered storage.
+    pub bucket: Option<String>,
+}
+
 /// The broker has done what it was asked to do. Had it not, the response would have an error code.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Done {}

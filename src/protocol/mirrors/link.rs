@@ -51,11 +51,15 @@ const SUBJECTS: &str = "mirror.schemas.include";
 
 /// The topics that may be mirrored although the source has their records in object storage.
 pub const REMOTE_TOPICS: &str = "mirror.remote.topics.include";
+/// Whether the topics that are tiered at the source are mirrored, and tiered here too.
+pub const TIERED: &str = "mirror.tiered.topics.enable";
+/// The setting that makes a topic tiered.
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// The topic settings, also of other vendors, that put records in object storage, each with the name for that kind of
 /// topic.
 pub const REMOTE_SWITCHES: [(&str, &str); 4] = [
     ("diskless.enable", "diskless"),
-    ("remote.storage.enable", "tiered"),
+    (REMOTE_STORAGE, "tiered"),
     ("confluent.tier.enable", "tiered"),
     ("redpanda.remote.write", "tiered"),
 ];
@@ -463,7 +467,7 @@ impl Link {
                 _ => Err(format!("{key} must be a number of at least {least}.")),
             };
         }
-        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) {
+        if [QUOTAS, SCHEMAS, TIERED, FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) {
             return match value.trim().to_ascii_lowercase().parse::<bool>() {
                 Ok(_) => Ok(()),
                 Err(_) => Err(format!("{key} must be true or false.")),

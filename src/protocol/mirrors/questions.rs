@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::answers::{
-    AdmitsAnswer, BrokersAnswer, Done, EndsAnswer, Login, LoginsAnswer, MirroredAnswer,
-    OriginsAnswer, PeersAnswer, ProbeAnswer, Producer, SchemasAnswer, ShardsAnswer, SideAnswer,
-    TopicsAnswer,
+    AdmitsAnswer, BrokersAnswer, BucketAnswer, Done, EndsAnswer, Login, LoginsAnswer,
+    MirroredAnswer, OriginsAnswer, PeersAnswer, ProbeAnswer, Producer, SchemasAnswer, ShardsAnswer,
+    SideAnswer, TopicsAnswer,
 };
 use super::link_sync::Part;
 use super::switch::{Stage, SwitchId};
@@ -37,6 +37,7 @@ pub enum Question {
     Topics(TopicsQuestion),
     Offer(OfferQuestion),
     Probe(ProbeQuestion),
+    Bucket,
 }
 
 /// Ties a question to its answer, so that the asker and the broker cannot disagree about it.
@@ -111,6 +112,9 @@ pub struct OfferQuestion {
 /// Asks whether the source of the link with this name answers now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProbeQuestion(pub String);
+
+/// Asks where the cluster keeps the segments of its tiered topics.
+pub struct BucketQuestion;
 
 impl TypedQuestion for SideQuestion {
     type Answer = SideAnswer;
@@ -237,6 +241,14 @@ impl TypedQuestion for ProbeQuestion {
 
     fn to_question(&self) -> Question {
         Question::Probe(self.clone())
+    }
+}
+
+impl TypedQuestion for BucketQuestion {
+    type Answer = BucketAnswer;
+
+    fn to_question(&self) -> Question {
+        Question::Bucket
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod clients;
 mod plan;
+mod reversal;
 
 use std::time::{Duration, Instant};
 

@@ -8,17 +8,15 @@
 use std::collections::BTreeMap;
 
 use super::clients::{judge_clients, judge_group_settings, judge_members};
+use super::reversal::judge_reversal;
 use crate::command::{Failure, counted};
 use crate::link;
 use crate::mirrors::{SPREAD_MAX, parse_patterns, properties};
 use crate::takeover::check::report::{Findings, Level, Report, list_some};
 use vltava_client::Cluster;
-use vltava_client::admin::settings;
-use vltava_client::mirrors::{self, questions};
+use vltava_client::mirrors::questions;
 use vltava_operations::switch::{self, Order, Sides};
-use vltava_protocol::mirrors::link::{
-    BOOTSTRAP, Link, REMOTE_SWITCHES, SCHEMAS, SCHEMAS_TOPIC, remote_kind,
-};
+use vltava_protocol::mirrors::link::{BOOTSTRAP, Link, SCHEMAS, SCHEMAS_TOPIC};
 use vltava_protocol::mirrors::questions::PeersQuestion;
 use vltava_protocol::mirrors::switch::Terms;
 use vltava_runtime::pause::Pause;
@@ -73,7 +71,7 @@ pub(super) async fn make(
 
     // Use a link of the source that reaches this cluster, or else plan a new one.
     let peers = peers(source).await?;
-    let (reverse_link, new_link) = match find_reverse_link(&peers, sides) {
+    let (reverse_link, mut new_link) = match find_reverse_link(&peers, sides) {
         Some(name) => (name, None),
         None => {
             let new = new_link(parsed, destination, link, &peers, &mut findings)?;
@@ -84,7 +82,7 @@ pub(super) async fn make(
 
     let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, has_selected_topics);
-    judge_reversal(&mut findings, source, destination, &order, new_link.as_ref()).await?;
+    judge_reversal(&mut findings, source, destination, &order, new_link.as_mut()).await?;
     // If the user has deliberately left topics behind, no client is redirected.
     let is_partial_on_purpose = has_selected_topics && !moves_clients;
     if !is_partial_on_purpose {
@@ -182,9 +180,8 @@ fn new_link(
     Ok(new)
 }
 
-/// Adds the findings about which topics move: those that stay behind, those that the source takes no
-/// writes for, and those that cannot be mirrored back. `has_selected_topics` says that the user has
-/// named a part of the topics.
+/// Adds the findings about which topics move: those that stay behind, and those that the source takes
+/// no writes for. `has_selected_topics` says that the user has named a part of the topics.
 fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selected_topics: bool) {
     let left_behind = sides.left_behind(&order.topics);
     if !left_behind.is_empty() {
@@ -236,63 +233,6 @@ fn judge_topics(findings: &mut Findings, sides: &Sides, order: &Order, has_selec
             "switch all topics back first, or see --unfence",
         );
     }
-
-    // A topic in object storage at the source cannot become a mirror there. What `link check` has
-    // reported as a mere difference for such a topic is therefore an obstacle for a switch.
-    let remote = findings
-        .with_level(Level::Difference)
-        .filter(|finding| finding.kind == "remote-storage")
-        .map(|finding| finding.place.clone());
-    for place in Vec::from_iter(remote) {
-        findings.obstacle(
-            "topics",
-            place,
-            "the mirror cannot be reversed",
-            "move them with --stop",
-        );
-    }
-}
-
-/// Adds the findings about topics that are in object storage in this cluster. The source mirrors
-/// such a topic only if its link accepts that, and it would refuse when the clients have moved already.
-async fn judge_reversal(
-    findings: &mut Findings,
-    source: &mut Cluster,
-    destination: &mut Cluster,
-    order: &Order,
-    new_link: Option<&Link>,
-) -> Result<(), Failure> {
-    let source_links = mirrors::list(source).await.map_err(link::at_source)?;
-    let existing_link = source_links.iter().find(|link| link.name == order.reverse_link);
-    let Some(reverse_link) = new_link.or(existing_link) else { return Ok(()) };
-    let accepted_topics = reverse_link.filter("remote.topics");
-
-    let keys = REMOTE_SWITCHES.map(|(key, _)| key);
-    let (accepted, refused): (Vec<_>, Vec<_>) =
-        settings::topic_values(destination, order.topics.iter(), &keys)
-            .await?
-            .into_iter()
-            .filter(|(_, values)| remote_kind(|key| values.get(key).map(String::as_str)).is_some())
-            .map(|(name, _)| name)
-            .partition(|name| accepted_topics.matches(name));
-
-    if !refused.is_empty() {
-        findings.obstacle(
-            "topics",
-            list_some(refused),
-            "they are tiered here, and the source's link would refuse to mirror them",
-            "accept that in mirror.remote.topics.include of that link, or with --mirror-config",
-        );
-    }
-    if !accepted.is_empty() {
-        findings.difference(
-            "topics",
-            list_some(accepted),
-            "they are tiered here, so they cannot be switched back",
-            "the way back is a graceful stop, with a restart of the clients",
-        );
-    }
-    Ok(())
 }
 
 /// Names the topics that stay behind because patterns leave them out, such as Debezium's heartbeats
