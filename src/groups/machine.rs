@@ -166,6 +166,8 @@ pub struct GroupMachine {
     /// True while the log is replayed.
     pub(super) is_loading: bool,
     pub(super) image: Arc<Image>,
+    /// [`switches::holds_offsets`] of `image`, which each commit needs.
+    pub(super) holds_offsets: bool,
     /// Deleted topics that still have offsets.
     pub(super) deleted_topics: BTreeMap<Arc<str>, DeletedTopic>,
     member_count: MemberCount,
@@ -191,6 +193,7 @@ impl GroupMachine {
             groups: HashMap::new(),
             offsets: Offsets::default(),
             is_loading: true,
+            holds_offsets: switches::holds_offsets(&image),
             image,
             deleted_topics: BTreeMap::new(),
             member_count: MemberCount::default(),
@@ -289,6 +292,11 @@ impl Machine for GroupMachine {
         // they go, so a request that is known to be too large is refused before any handler runs.
         if request.written_bytes() > step.settings.batch_bytes_max {
             step.reply(ticket, request.refused(ErrorCode::MessageTooLarge));
+            return step.out;
+        }
+
+        if self.must_wait_for_switch(&request) {
+            step.reply(ticket, request.refused(ErrorCode::CoordinatorLoadInProgress));
             return step.out;
         }
 
@@ -499,6 +507,7 @@ impl Machine for GroupMachine {
         }
         let mut step = self.step(now);
         let before = std::mem::replace(&mut self.image, image.clone());
+        self.holds_offsets = switches::holds_offsets(image);
         // If this image is the first that sends the clients to another cluster, remove all members.
         // `dismiss_moved_members` does nothing unless the new image sends them away.
         let were_clients_moved = switches::moved(&before).is_some();

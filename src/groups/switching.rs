@@ -1,11 +1,37 @@
 //! Groups whose members move between linked clusters. Members are not copied: they join again on the other side.
 
 use crate::machine::{Group, GroupMachine};
+use crate::request::GroupRequest;
+use crate::share::request::ShareRequest;
 use crate::step::Step;
 use vltava_metadata::{mirrors, switches};
 use vltava_protocol::error::ErrorCode;
 
+/// Whether a request would set or delete offsets. Those of transactions are left out, because a
+/// switch waits for the end of all transactions, and lets no new one begin.
+fn changes_offsets(request: &GroupRequest) -> bool {
+    match request {
+        GroupRequest::CommitOffsets { .. }
+        | GroupRequest::Delete { .. }
+        | GroupRequest::DeleteOffsets(_) => true,
+        GroupRequest::Share(request) => matches!(
+            **request,
+            ShareRequest::AlterOffsets(_)
+                | ShareRequest::DeleteOffsets(_)
+                | ShareRequest::PrepareDeletion { .. }
+        ),
+        GroupRequest::From(_, request) => changes_offsets(request),
+        _ => false,
+    }
+}
+
 impl GroupMachine {
+    /// Whether the client must try `request` again later, because a switch is copying the offsets
+    /// for the last time. By then it is sent to the other cluster, or the switch is taken back.
+    pub(super) fn must_wait_for_switch(&self, request: &GroupRequest) -> bool {
+        self.holds_offsets && changes_offsets(request)
+    }
+
     /// Whether a member that is not known here may come from another cluster.
     pub(super) fn is_linked_to_other_cluster(&self) -> bool {
         mirrors::is_linked(&self.image)

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use crate::image::Image;
-use crate::mirrors::under;
+use crate::mirrors::{self, under};
 use crate::topics::TopicImage;
 use vltava_protocol::extensions::setting::MIRROR;
 use vltava_protocol::json::decode;
@@ -66,6 +66,43 @@ pub fn leaving(image: &Image) -> Option<Switch> {
 /// The switch after which this cluster sends its clients on.
 pub fn moved(image: &Image) -> Option<Switch> {
     decode(image.configs.copies().get(MOVED_KEY)?).ok()
+}
+
+/// The switch by which this cluster's clients leave or have left, with a notice that names their
+/// new cluster, for those who try to change something here.
+pub fn notice_of_departure(image: &Image) -> Option<(Switch, String)> {
+    let (switch, state, remedy) = match moved(image) {
+        Some(switch) => (switch, "has switched", "Make the change there."),
+        None => {
+            let switch = leaving(image).filter(|switch| switch.terms.moves_clients)?;
+            (switch, "is switching", "Try again when the switch is finished or taken back.")
+        }
+    };
+
+    let name = &switch.link;
+    let link = mirrors::link(image, name).unwrap_or_default();
+    let address = link.bootstrap();
+    let notice =
+        format!("This cluster {state} its clients to the cluster '{name}' at {address}. {remedy}");
+    Some((switch, notice))
+}
+
+/// Whether the switch `id` from this cluster has fenced a topic, or has come further than that.
+pub fn has_reached_fence(image: &Image, id: &SwitchId) -> bool {
+    let Some(switch) = with(image, &id.peer) else { return false };
+    if switch.serial != id.serial {
+        return switch.serial > id.serial;
+    }
+    switch.stage != Stage::Leaving || fences(image).any(|(_, fence)| fence == *id)
+}
+
+/// Whether groups' offsets must not change, because a switch that moves the clients has fenced the
+/// topics. The other cluster then copies the offsets for the last time, and would miss a later change.
+pub fn holds_offsets(image: &Image) -> bool {
+    // This order spares a cluster without such a switch the search through its fences.
+    all(image).filter(|(_, switch)| switch.terms.moves_clients).any(|(peer, switch)| {
+        fences(image).any(|(_, fence)| fence.peer == peer && fence.serial == switch.serial)
+    })
 }
 
 /// Whether a topic takes no writes, because another cluster does or is about to.

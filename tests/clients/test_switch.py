@@ -164,6 +164,11 @@ def check_changes_at_the_old_address(old: Side, new: Side) -> None:
         "acls --add --deny-principal User:app --operation Read --topic orders",
         "configs --alter --topic orders --add-config retention.ms=-1",
         "configs --alter --user app --add-config producer_byte_rate=5000",
+        "configs --alter --topic orders --add-config confluent.value.schema.validation=true",
+        "configs --alter --group jobs --add-config share.auto.offset.reset=earliest",
+        "configs --alter --entity-type brokers --entity-default --add-config quota.partitions.shop.=5",
+        "configs --alter --user app --add-config SCRAM-SHA-256=[password=secret]",
+        "topics --alter --topic orders --partitions 2",
         "topics --create --topic cards",
         "topics --delete --topic orders",
     ):
@@ -172,7 +177,7 @@ def check_changes_at_the_old_address(old: Side, new: Side) -> None:
 
     reset = "consumer-groups --reset-offsets --group g --topic orders --to-offset 1 --execute"
     assert run(binary(), *shlex.split(reset), "--bootstrap-server", old.address).returncode == 1
-    old.tool("configs --alter --topic orders --add-config min.insync.replicas=1")
+    old.tool("configs --alter --topic orders --add-config file.delete.delay.ms=1")
     (properties := old.directory / "standby.properties").write_text("client.id=standby")
     old.tool(f"topics --create --topic local --command-config {properties}")
 
@@ -307,10 +312,14 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
 
     # On the way back, a group that only the old cluster has keeps its offset. And the connection that the sync has
     # left open is not taken for a client that cannot log in.
+    east.await_rounds()
     (properties := east.directory / "standby.properties").write_text("client.id=standby")
     reset = "consumer-groups --reset-offsets --group reads-the-standby --topic orders --to-offset 3 --execute"
     east.tool(f"{reset} --command-config {properties}")
+    # The old cluster's offsets from before the switch count as copies, and go with their originals.
+    west.tool("consumer-groups --delete --group tried")
     assert (way_back := east.switch()).returncode == 0, way_back
+    assert east.committed("tried", "orders", 1)[0] < 0
     assert east.committed("reads-the-standby", "orders", 1) == [3]
 
 

@@ -30,6 +30,7 @@ use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_requests::api::context::Context;
+use vltava_runtime::faults::is_planted;
 
 const READ_COMMITTED: i8 = 1;
 
@@ -100,6 +101,10 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
 /// their log was truncated or failed over. Such a group would otherwise skip records. Once that has
 /// succeeded for all groups, the controller is told to forget the truncation points.
 ///
+/// After a switch, this is also the moment at which the groups' offsets here become copies of the
+/// source's. They are committed again with the mark of a copy, so that the switch back removes those
+/// that are deleted at the source meanwhile.
+///
 /// `copied_offsets` tells which offsets the sync has copied itself, and `fence` has the controller
 /// confirm a topic's state before each write.
 pub(super) async fn rewind(
@@ -121,6 +126,7 @@ pub(super) async fn rewind(
     }
 
     let names: BTreeSet<_> = ceilings.keys().map(|partition| partition.topic.clone()).collect();
+    let origin = origin_after_switch(&image, link, topics);
     let mut outcome = Ok(());
     for (kind, groups) in listed {
         let wanted = Wanted { kind, topics: &names, is_stable: false, except: None };
@@ -133,6 +139,15 @@ pub(super) async fn rewind(
                     }
                     Err(_) => Offsets::new(),
                 };
+                let would_skip = !changes.is_empty();
+                if let Ok(ours) = &ours
+                    && origin.is_some()
+                    && kind == coordinators::Kind::Consumer
+                {
+                    for (partition, committed) in ours {
+                        changes.entry(partition.clone()).or_insert_with(|| committed.clone());
+                    }
+                }
                 // Drop the changes for topics whose mirror state has changed since the round began.
                 drop_offsets_of_changed_topics(context, fence, &topics_by_name, &mut changes)
                     .await?;
@@ -141,11 +156,12 @@ pub(super) async fn rewind(
                     // There is nothing to write, but a failure to read the offsets still counts.
                     ours.map(|_| WriteOutcome::Done)
                 } else {
-                    coordinators::write(here, kind, &group, &changes, None).await
+                    coordinators::write(here, kind, &group, &changes, origin).await
                 };
                 // The other groups are still rewound, and the first error is returned at the end.
                 outcome = outcome.and(match result {
                     Ok(WriteOutcome::Done) => Ok(()),
+                    Ok(WriteOutcome::GroupInUse) if !would_skip => Ok(()),
                     Ok(WriteOutcome::GroupInUse) => Err(format!(
                         "'{group}': It would skip records. It is moved back when it has no members \
                          here, so stop its consumers."
@@ -166,6 +182,17 @@ pub(super) async fn rewind(
     });
     leading::send_reports(context, reports.collect()).await;
     Ok(())
+}
+
+/// The mark of the offsets that are copied over `link`, if a switch has moved this cluster's clients
+/// to the link's source.
+fn origin_after_switch(image: &Image, link: &Link, topics: &[Mirrored]) -> Option<u32> {
+    if switches::moved(image)?.link != link.name {
+        return None;
+    }
+    let (_, mirror) = topics.first()?;
+    let are_own_topics = false;
+    Some(coordinators::origin(&mirror.source_cluster, are_own_topics))
 }
 
 /// The replacements for those of a group's offsets, `ours`, that are beyond their ceiling.
@@ -550,7 +577,8 @@ async fn copy_groups(
 
         let theirs = theirs.remove(&group).unwrap_or_default();
         let copies = known_copies.remove(&group).unwrap_or_default();
-        if hands_over {
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        if hands_over && !is_planted("switch-keeps-copied-offsets") {
             let rewinds = machine::rewinds_for_switch(&theirs, &ours, &copies, &scope.arrived);
             hand_over(round, scope, wanted.kind, &group, rewinds).await?;
         }

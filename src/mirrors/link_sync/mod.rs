@@ -50,6 +50,7 @@ use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
 use vltava_protocol::mirrors::state::{Mirror, Phase, plain_reason};
+use vltava_protocol::mirrors::switch::Stage;
 use vltava_protocol::mirrors::{SOURCE_USER, SYNC_CLIENT_PREFIX};
 use vltava_protocol::types::Millis;
 use vltava_registry_actor::Registry;
@@ -255,10 +256,34 @@ impl<'a> LinkSync<'a> {
     /// Whether the regular rounds are suspended: a switch asks for the rounds itself, or all topics
     /// have taken the place of their source.
     fn is_at_rest(&self, image: &Image) -> bool {
+        switches::arriving(image, &self.link.name).is_some() || self.has_taken_over(image)
+    }
+
+    /// Whether all topics of the link have taken the place of their source, or a switch has decided
+    /// that they will. Clients may then change things here, which no round must undo.
+    fn has_taken_over(&self, image: &Image) -> bool {
+        let switch = switches::arriving(image, &self.link.name);
         let mut own =
             mirrors::mirrors(image).filter(|(_, mirror)| mirror.link == self.link.name).peekable();
-        switches::arriving(image, &self.link.name).is_some()
+        switch.is_some_and(|(_, switch)| switch.stage == Stage::Opening)
             || (own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some()))
+    }
+
+    /// Runs `work`, unless this broker's metadata meets the condition `is_outdated` first.
+    async fn unless<T>(
+        &self,
+        is_outdated: impl Fn(&Image) -> bool,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut metadata_changes = self.context.shown.subscribe();
+        let outdated = async {
+            while !is_outdated(&self.context.image()) && metadata_changes.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = outdated => None,
+            result = work => Some(result),
+        }
     }
 
     /// Runs a sync round at each interval, for ever, while this broker is the link coordinator.
@@ -292,7 +317,9 @@ impl<'a> LinkSync<'a> {
             drop(image);
 
             if is_due {
-                self.round(RoundReason::Interval, &topics).await;
+                // A slow round must not write what it has read after a switch has copied newer state.
+                let has_switch = |image: &Image| switches::arriving(image, &self.link.name).is_some();
+                self.unless(has_switch, Box::pin(self.round(RoundReason::Interval, &topics))).await;
                 last_round_at = Some(Instant::now());
             } else if !truncated.is_empty() {
                 // A sync round holds this lock while it copies offsets. Skip the rewind then: that

@@ -104,7 +104,18 @@ impl Round<'_> {
         let OriginsAnswer { side, mut origins } = self.origins_at_source(part).await?;
         let image = self.context.image();
         let has_handed_over = self.has_handed_over();
+        // The items of this cluster that the source had copied before the switch, and has removed
+        // since. They may be gone before this link has ever seen them there.
+        let mut removed_since_switch = BTreeSet::new();
         if has_handed_over {
+            for (item, origin) in &origins {
+                if *origin == self.context.cluster_id
+                    && ours.contains(item)
+                    && !theirs.contains(item)
+                {
+                    removed_since_switch.insert(item.clone());
+                }
+            }
             origins.retain(|_, origin| *origin != self.context.cluster_id);
         }
         // The entries that this link has stored for its copies so far.
@@ -139,7 +150,7 @@ impl Round<'_> {
                 || !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)
         });
         let sources = mirrors::with_former_sources(&image, &self.link.name, &side.id);
-        let mut gone = BTreeSet::new();
+        let mut gone = if is_standby { removed_since_switch } else { BTreeSet::new() };
         for (item, (_, copied_from)) in recorded {
             // Schemas are never removed.
             if part == Part::Schemas || theirs.contains(item) {

@@ -20,13 +20,14 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::machine::{Sides, SwitchStatus};
 pub use self::steps::sync;
-use vltava_client::mirrors::{questions, send};
+use vltava_client::mirrors::{self, questions, send};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::SWITCH;
@@ -191,7 +192,13 @@ impl<'a> Switcher<'a> {
             (_, Some(Stage::Cancelled)) => return Ok(false),
             (SwitchStatus::Idle(_), Some(Stage::Serving)) => {}
             (SwitchStatus::Decided(_), Some(stage)) => {
-                let order = Order { topics: sides.fenced(order.serial), ..order.clone() };
+                let mut order = Order { topics: sides.fenced(order.serial), ..order.clone() };
+                // Once the destination serves, its clients can delete topics.
+                if stage == Stage::Serving {
+                    let switched = mirrors::stored(self.destination, None).await?;
+                    let names = BTreeSet::from_iter(switched.iter().map(|found| &found.topic));
+                    order.topics.retain(|topic| names.contains(topic));
+                }
                 self.finish(&sides, &order, stage, None).await?;
             }
             (SwitchStatus::Idle(_), None) | (SwitchStatus::Undecided(_), Some(_)) => {

@@ -386,7 +386,36 @@ impl Switcher<'_> {
         // If schemas move too, the schema registry must know the stage as well.
         set_registry(self.destination, &order.terms, &destination_id, Stage::Serving).await?;
 
+        let mut deleted = sides.fenced(order.serial);
+        deleted.retain(|topic| order.topics.binary_search(topic).is_err());
+        self.keep_fenced(&deleted, &source_id).await?;
         self.reverse_mirrors(order, &source_id).await
+    }
+
+    /// Takes the `deleted` topics, which the destination no longer has, out of the switch. Nothing
+    /// can be mirrored into them, and they must not take writes. So they get the kind of fence that
+    /// a failover leaves, and wait for the operator to delete them.
+    async fn keep_fenced(&mut self, deleted: &[String], id: &SwitchId) -> Result<(), ClientError> {
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        self.source.metadata(Some(deleted), false).await?;
+        let mut topics = Vec::new();
+        for topic in deleted {
+            let Some(topic_id) = self.source.topic_id(topic) else { continue };
+            // The highest generation says that no mirror has started since.
+            let entries =
+                vec![("topic.id", topic_id.to_string()), ("generation", i64::MAX.to_string())];
+            topics.push((topic, entries));
+        }
+
+        let failover = SwitchId { serial: 0, ..id.clone() };
+        change_topics(self.source, "fence", &failover, topics.into_iter()).await?;
+        (self.tell)(&format!(
+            "warning: the destination has deleted {}, so delete that at the source too",
+            deleted.join(", ")
+        ));
+        Ok(())
     }
 
     /// Makes the source mirror the destination, which replaces the fences of the switch `source_id`.
@@ -411,6 +440,9 @@ impl Switcher<'_> {
         .await?;
         (self.tell)("the source mirrors the destination");
 
+        if order.topics.is_empty() {
+            return Ok(());
+        }
         // Run the first sync of the reversed link at once. From then on, a permission that is
         // revoked at the destination is revoked at the source too.
         let is_last_round = false;

@@ -118,6 +118,23 @@ pub struct SwitchId {
     pub serial: i64,
 }
 
+/// The beginning of a [`SwitchId::last_round_client`]. No link can have a colon in its name.
+const LAST_ROUND_CLIENT: &str = "mirror:last-round:";
+
+impl SwitchId {
+    /// The client id with which the destination, `peer`, reads the source for the last time before
+    /// this switch. It tells the source's brokers which metadata they must have.
+    pub fn last_round_client(&self) -> String {
+        format!("{LAST_ROUND_CLIENT}{}:{}", self.serial, self.peer)
+    }
+
+    /// The switch that a [`Self::last_round_client`] names; `None` for any other client id.
+    pub fn from_last_round_client(client_id: &str) -> Option<Self> {
+        let (serial, peer) = client_id.strip_prefix(LAST_ROUND_CLIENT)?.split_once(':')?;
+        Some(Self { peer: peer.to_owned(), serial: serial.parse().ok()? })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Stage::*;

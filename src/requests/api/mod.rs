@@ -354,6 +354,10 @@ fn metrics_slot(session: &Session, key: ApiKey) -> ApiSlot {
 /// Returns the answer for a client that should ask another cluster or another broker, or `None` if
 /// the request is served here.
 fn redirect(call: &Call, reader: &Reader) -> Result<Option<answer::Pending>, Refusal> {
+    if standby::is_behind_last_round(call) {
+        return Ok(Some(Box::pin(std::future::ready(Answer::Close))));
+    }
+
     let software = call.session.software.get().map(|(name, _)| name.as_str());
     let answer = moved::redirect_to_successor(call, software.unwrap_or_default(), reader)?;
     if answer.is_some() {

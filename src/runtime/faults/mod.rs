@@ -16,7 +16,7 @@ pub use points::{HoldGuard, hold, pass, plant};
 /// those with `disaster-` a run with a disaster, those with `table-` one with tables, and those with `group-` one
 /// with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 58] = [
+pub const PLANTED: [&str; 60] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -74,6 +74,8 @@ pub const PLANTED: [&str; 58] = [
     "mirror-outlasts-tombstones",
     "switch-lifts-fence-early",
     "switch-ignores-ends",
+    "switch-keeps-copied-offsets",
+    "switch-skips-last-acls",
     "hub-cuts-uploads",
 ];
 

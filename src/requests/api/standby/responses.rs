@@ -1,115 +1,42 @@
-//! Refuses the changes that would be acknowledged by this cluster, and have no effect on the one
-//! that serves the clients.
-//!
-//! A *switch* moves all clients to another cluster, and this one becomes its *standby*, which
-//! mirrors it over a *link*. Applications are sent on (`moved`), but tools stay. An ACL that a tool
-//! removed here would still hold where it matters, and the link's *sync* would even bring it back.
-//!
-//! The refusals begin with the switch, because the sync may already have copied the ACLs, quotas and
-//! settings for the last time. What no link copies can still be changed: users, the settings of
-//! groups and brokers, and those of topics that belong to one cluster, such as throttles.
+//! The responses with which a cluster refuses changes, once its clients move to another one.
 
-use super::answer::Answer;
-use super::context::Call;
-use super::table::decode;
-use super::{Refusal, frame, injected};
-use vltava_client::admin::settings::TOPIC;
-use vltava_client::identity;
-use vltava_config::keys::{self, Mark};
-use vltava_metadata::{Image, masks, mirrors, switches};
+use std::collections::BTreeSet;
+
+use crate::api::answer::Answer;
+use crate::api::context::Call;
+use crate::api::table::decode;
+use crate::api::{Refusal, frame, injected};
+use vltava_client::admin::settings::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
+use vltava_metadata::{Image, client_settings, mirrors, switches};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::SYNC_CLIENT_PREFIX;
-use vltava_protocol::mirrors::switch::Stage;
 use vltava_protocol::types::{APPLIED_TOPIC, is_topic_of_nodes};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::codec::Reader;
 use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::{
-    alter_client_quotas, alter_configs, alter_share_group_offsets, create_acls, create_topics,
-    delete_acls, delete_groups, delete_share_group_offsets, delete_topics,
-    incremental_alter_configs, offset_commit, offset_delete,
+    alter_client_quotas, alter_configs, alter_share_group_offsets, alter_user_scram_credentials,
+    create_acls, create_delegation_token, create_partitions, create_topics, delete_acls,
+    delete_groups, delete_records, delete_share_group_offsets, delete_topics,
+    incremental_alter_configs, offset_commit, offset_delete, renew_delegation_token,
 };
-
-/// The client id with which an operator says that a change is meant for the standby alone.
-const STANDBY_CLIENT: &str = "standby";
-/// The client id of the Helm chart's Jobs, which by their nature manage one cluster.
-const CHART_CLIENT: &str = "helm";
 
 const REFUSED: ErrorCode = ErrorCode::PolicyViolation;
 
-/// Returns the refusal of the request in `reader`, or `None` if it is served.
-pub(super) fn refuse_change(
-    call: &Call,
-    software: &str,
-    reader: &Reader,
-) -> Result<Option<Answer>, Refusal> {
-    use ApiKey::{
-        AlterClientQuotas, AlterConfigs, AlterShareGroupOffsets, CreateAcls, CreateTopics,
-        DeleteAcls, DeleteGroups, DeleteShareGroupOffsets, DeleteTopics, IncrementalAlterConfigs,
-        OffsetCommit, OffsetDelete,
-    };
-
-    // Applications on a listener that the switch has kept may commit for groups of their own.
-    let is_tool = identity::is_own(software) || call.session.is_on_behalf;
-    // The first stage of a switch in which the request is refused.
-    let first_stage = match call.api {
-        CreateAcls | DeleteAcls | AlterClientQuotas | DeleteTopics => Stage::Leaving,
-        AlterConfigs | IncrementalAlterConfigs => Stage::Leaving,
-        // During the switch, the controller answers with an error after which clients try again.
-        CreateTopics => Stage::Left,
-        OffsetCommit | OffsetDelete | DeleteGroups if is_tool => Stage::Left,
-        AlterShareGroupOffsets | DeleteShareGroupOffsets if is_tool => Stage::Left,
-        _ => return Ok(None),
-    };
-
-    let image = call.context.image();
-    let Some(why) = explanation(&image, first_stage) else { return Ok(None) };
-    let client_id = call.client_id.as_deref().unwrap_or_default();
-    let is_meant_for_standby = [STANDBY_CLIENT, CHART_CLIENT].contains(&client_id)
-        || client_id.starts_with(SYNC_CLIENT_PREFIX);
-    if is_meant_for_standby || call.session.is_on_controller_listener() {
-        return Ok(None);
+/// Whether clients feel the setting `key` of a resource of this type.
+fn is_felt(resource_type: i8, key: &str) -> bool {
+    match resource_type {
+        TOPIC => client_settings::is_of_topic(key),
+        BROKER => client_settings::is_of_broker(key),
+        GROUP | CLIENT_METRICS => true,
+        _ => false,
     }
-
-    let change = Change { call, reader, why };
-    match call.api {
-        CreateTopics => change.refuse_new_topics(&image),
-        DeleteTopics => change.refuse_deleted_topics(),
-        AlterConfigs => change.refuse_replaced_settings(),
-        IncrementalAlterConfigs => change.refuse_changed_settings(),
-        CreateAcls => change.refuse_new_acls(),
-        DeleteAcls => change.refuse_deleted_acls(),
-        AlterClientQuotas => change.refuse_quotas(),
-        OffsetCommit => change.refuse_reset(),
-        _ => change.refuse_change_of_group(),
-    }
-}
-
-/// The message that names the cluster that serves, if a switch has come as far as `first_stage`.
-fn explanation(image: &Image, first_stage: Stage) -> Option<String> {
-    let (switch, state, remedy) = match switches::moved(image) {
-        Some(switch) => (switch, "has switched", "Make the change there."),
-        None if first_stage == Stage::Leaving => {
-            let switch = switches::leaving(image).filter(|switch| switch.terms.moves_clients)?;
-            (switch, "is switching", "Try again when the switch is finished or taken back.")
-        }
-        None => return None,
-    };
-
-    let link = mirrors::link(image, &switch.link).unwrap_or_default();
-    Some(format!(
-        "This cluster {state} its clients to the cluster '{}' at {}. {remedy} To change only this \
-         cluster, give the tool the property client.id={STANDBY_CLIENT}.",
-        switch.link,
-        link.bootstrap()
-    ))
 }
 
 /// A request that may have to be refused, and the message for that.
-struct Change<'a> {
-    call: &'a Call,
-    reader: &'a Reader,
-    why: String,
+pub(super) struct Change<'a> {
+    pub(super) call: &'a Call,
+    pub(super) reader: &'a Reader,
+    pub(super) why: String,
 }
 
 type Refused = Result<Option<Answer>, Refusal>;
@@ -127,7 +54,7 @@ impl Change<'_> {
         Some(self.why.clone())
     }
 
-    fn refuse_new_topics(&self, image: &Image) -> Refused {
+    pub(super) fn refuse_new_topics(&self, image: &Image) -> Refused {
         use create_topics::{CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse};
         let request: CreateTopicsRequest = self.request()?;
 
@@ -151,7 +78,7 @@ impl Change<'_> {
         self.respond::<CreateTopicsRequest>(&response)
     }
 
-    fn refuse_deleted_topics(&self) -> Refused {
+    pub(super) fn refuse_deleted_topics(&self) -> Refused {
         use delete_topics::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
         let request: DeleteTopicsRequest = self.request()?;
 
@@ -169,13 +96,71 @@ impl Change<'_> {
         self.respond::<DeleteTopicsRequest>(&response)
     }
 
-    /// AlterConfigs replaces all settings of a resource, and so also those that a link copies.
-    fn refuse_replaced_settings(&self) -> Refused {
+    pub(super) fn refuse_new_partitions(&self) -> Refused {
+        use create_partitions::{
+            CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
+        };
+        let request: CreatePartitionsRequest = self.request()?;
+
+        let results = request.topics.into_iter().map(|topic| CreatePartitionsTopicResult {
+            name: topic.name,
+            error_code: REFUSED.code(),
+            error_message: self.message(),
+            ..Default::default()
+        });
+        let response =
+            CreatePartitionsResponse { results: results.collect(), ..Default::default() };
+        self.respond::<CreatePartitionsRequest>(&response)
+    }
+
+    /// The response has no field for a message. Other clients than tools, such as Kafka Streams, get
+    /// an error after which they look for the leader again, and so find the other cluster.
+    pub(super) fn refuse_deleted_records(&self, is_tool: bool) -> Refused {
+        use delete_records::{
+            DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
+            DeleteRecordsTopicResult,
+        };
+        let request: DeleteRecordsRequest = self.request()?;
+
+        // Only topics that move, or have moved, have an original in the other cluster.
+        let image = self.call.context.image();
+        let has_moved = |name: &str| {
+            switches::leaving(&image).is_some()
+                || switches::is_fenced(&image, name)
+                || mirrors::is_mirrored(&image, name)
+        };
+        if !request.topics.iter().any(|topic| has_moved(&topic.name)) {
+            return Ok(None);
+        }
+
+        let code = if is_tool { REFUSED } else { ErrorCode::NotLeaderOrFollower };
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions =
+                topic.partitions.iter().map(|partition| DeleteRecordsPartitionResult {
+                    partition_index: partition.partition_index,
+                    low_watermark: -1,
+                    error_code: code.code(),
+                    ..Default::default()
+                });
+            let partitions = partitions.collect();
+            DeleteRecordsTopicResult { name: topic.name, partitions, ..Default::default() }
+        });
+        let response = DeleteRecordsResponse { topics: topics.collect(), ..Default::default() };
+        self.respond::<DeleteRecordsRequest>(&response)
+    }
+
+    /// AlterConfigs replaces all settings of a resource, and so also those that it does not name.
+    pub(super) fn refuse_replaced_settings(&self) -> Refused {
         use alter_configs::{
             AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
         };
         let request: AlterConfigsRequest = self.request()?;
-        if request.resources.iter().all(|resource| resource.resource_type != TOPIC) {
+        let changes_what_clients_see = request.resources.iter().any(|resource| {
+            let kind = resource.resource_type;
+            matches!(kind, TOPIC | GROUP | CLIENT_METRICS)
+                || resource.configs.iter().any(|config| is_felt(kind, &config.name))
+        });
+        if !changes_what_clients_see {
             return Ok(None);
         }
 
@@ -190,22 +175,16 @@ impl Change<'_> {
         self.respond::<AlterConfigsRequest>(&response)
     }
 
-    fn refuse_changed_settings(&self) -> Refused {
+    pub(super) fn refuse_changed_settings(&self) -> Refused {
         use incremental_alter_configs::{
             AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
             IncrementalAlterConfigsResponse,
         };
         let request: IncrementalAlterConfigsRequest = self.request()?;
 
-        let changes_what_clients_see = request
-            .resources
-            .iter()
-            .filter(|resource| resource.resource_type == TOPIC)
-            .flat_map(|resource| &resource.configs)
-            .map(|config| config.name.as_str())
-            .any(|key| {
-                keys::is_marked(keys::TOPIC, key, Mark::Mirrored) || masks::DETAILS.contains(&key)
-            });
+        let changes_what_clients_see = request.resources.iter().any(|resource| {
+            resource.configs.iter().any(|config| is_felt(resource.resource_type, &config.name))
+        });
         if !changes_what_clients_see {
             return Ok(None);
         }
@@ -222,7 +201,7 @@ impl Change<'_> {
         self.respond::<IncrementalAlterConfigsRequest>(&response)
     }
 
-    fn refuse_new_acls(&self) -> Refused {
+    pub(super) fn refuse_new_acls(&self) -> Refused {
         use create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
         let request: CreateAclsRequest = self.request()?;
 
@@ -235,7 +214,7 @@ impl Change<'_> {
         self.respond::<CreateAclsRequest>(&CreateAclsResponse { results, ..Default::default() })
     }
 
-    fn refuse_deleted_acls(&self) -> Refused {
+    pub(super) fn refuse_deleted_acls(&self) -> Refused {
         use delete_acls::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse};
         let request: DeleteAclsRequest = self.request()?;
 
@@ -249,7 +228,7 @@ impl Change<'_> {
         self.respond::<DeleteAclsRequest>(&response)
     }
 
-    fn refuse_quotas(&self) -> Refused {
+    pub(super) fn refuse_quotas(&self) -> Refused {
         use alter_client_quotas::{
             AlterClientQuotasRequest, AlterClientQuotasResponse, EntryDataResponse,
         };
@@ -266,9 +245,48 @@ impl Change<'_> {
         self.respond::<AlterClientQuotasRequest>(&response)
     }
 
+    pub(super) fn refuse_users(&self) -> Refused {
+        use alter_user_scram_credentials::{
+            AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+            AlterUserScramCredentialsResult,
+        };
+        let request: AlterUserScramCredentialsRequest = self.request()?;
+
+        // The response has one result for each user, however many of its credentials change.
+        let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
+        let changed = request.upsertions.into_iter().map(|upsertion| upsertion.name);
+        let users: BTreeSet<_> = deleted.chain(changed).collect();
+        let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
+            user,
+            error_code: REFUSED.code(),
+            error_message: self.message(),
+            ..Default::default()
+        });
+        let response =
+            AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() };
+        self.respond::<AlterUserScramCredentialsRequest>(&response)
+    }
+
+    /// Refuses to create or renew a delegation token. The responses have no field for a message.
+    pub(super) fn refuse_token(&self) -> Refused {
+        use create_delegation_token::{
+            CreateDelegationTokenRequest, CreateDelegationTokenResponse,
+        };
+        use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+
+        let error_code = REFUSED.code();
+        if self.call.api == ApiKey::CreateDelegationToken {
+            let response = CreateDelegationTokenResponse { error_code, ..Default::default() };
+            self.respond::<CreateDelegationTokenRequest>(&response)
+        } else {
+            let response = RenewDelegationTokenResponse { error_code, ..Default::default() };
+            self.respond::<RenewDelegationTokenRequest>(&response)
+        }
+    }
+
     /// Refuses a commit that comes from no member, which is how tools reset a group. The response
     /// has no field for a message.
-    fn refuse_reset(&self) -> Refused {
+    pub(super) fn refuse_reset(&self) -> Refused {
         let request: offset_commit::OffsetCommitRequest = self.request()?;
         // Consumers with assigned partitions commit in the same way. Those of the REST proxy, and
         // console consumers without `--group`, are reading this cluster's own copy of the records.
@@ -282,7 +300,7 @@ impl Change<'_> {
     }
 
     /// Refuses to delete groups or their offsets, and to reset share groups.
-    fn refuse_change_of_group(&self) -> Refused {
+    pub(super) fn refuse_change_of_group(&self) -> Refused {
         use alter_share_group_offsets::{
             AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
         };
