@@ -471,6 +471,10 @@ impl State {
         [DEFAULT].into_iter().chain(others)
     }
 
+    pub(super) fn settings_owners(&self) -> impl Iterator<Item = &str> {
+        self.settings.keys().map(String::as_str)
+    }
+
     pub(super) fn own_settings(&self, owner: &str) -> Option<&Settings> {
         self.settings.get(owner).map(|settings| &**settings)
     }

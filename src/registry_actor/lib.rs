@@ -39,6 +39,7 @@ use std::time::Duration;
 use effort::{Effort, evaluate};
 use rights::Acls;
 use vltava_client::{Cluster, Settings};
+use vltava_metadata::switches;
 use vltava_metrics::Family;
 use vltava_network::http::{self, Budget, Share};
 use vltava_protocol::events::Kind;
@@ -59,7 +60,9 @@ fn decide(call: &Asked, context: &Context, state: &State, effort: Effort<'_>) ->
     let config = context.config.load_full();
     let level = config.schema_registry_compatibility_level();
     let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
-    let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
+    let notice = departure_notice(context, &call.request);
+    let departure = notice.as_deref();
+    let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max, departure };
     let rights = Acls::new(context, call, effort);
     let outcome = vltava_registry::answer(state, setup, &rights, &call.request);
     if rights.is_incomplete() {
@@ -67,6 +70,16 @@ fn decide(call: &Asked, context: &Context, state: &State, effort: Effort<'_>) ->
         return Outcome { answer, records: Vec::new(), is_cut_short: true, ..outcome };
     }
     outcome
+}
+
+/// The notice for a `request` that would change the registry, if a switch moves its clients to
+/// another cluster, or has moved them.
+fn departure_notice(context: &Context, request: &Request) -> Option<String> {
+    if !request.is_change() {
+        return None;
+    }
+    let (switch, notice) = switches::notice_of_departure(&context.image())?;
+    switch.terms.moves_schemas.then_some(notice)
 }
 
 /// The answer of a broker that has not read the schemas topic to its end.

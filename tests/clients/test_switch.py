@@ -189,6 +189,7 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
     east.tool(f"acls --add {GRANT}")
     assert east.register("first") == 200
     west.link.configure("--alter", {"mirror.schemas.enable": "true"})
+    east.registry.ok("PUT", "/config/first", {"compatibility": "FULL"})
     stranger = east.admin("local")
     stranger.list_consumer_groups().result(TIMEOUT)
     careful = "configs --alter --group jobs --add-config share.isolation.level=read_committed"
@@ -221,6 +222,8 @@ def test_a_switch_checks_first_and_moves_schemas_and_permissions(sides: Sides) -
         for one in json.loads(east.tool("clients --seconds 1 --json"))["clients"]
     )
     assert (east.register("second"), west.register("second")) == (422, 200)
+    assert west.registry.ok("GET", "/config/first")["compatibilityLevel"] == "FULL"
+    assert west.address in east.registry.call("PUT", "/mode/first", {"mode": "READWRITE"}).body["message"]
     check_changes_at_the_old_address(east, west)
     west.tool(f"acls --remove --force {GRANT}")
     until("the old cluster revokes it too", lambda: "User:app" not in east.tool("acls --list"))

@@ -17,7 +17,8 @@
 //! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
 //! * A topic never gets settings with which it retains less than its source. While it is paused, has failed or fails
 //!   over, it gets none with which it retains less than before.
-//! * Nothing returns to the cluster that it comes from (`origins`). Only copies are deleted, and no schema is.
+//! * Nothing returns to the cluster that it comes from (`origins`). Only copies are deleted, and a schema only
+//!   softly, in a switch.
 //! * A link whose topics have all taken the place of their source copies nothing more.
 
 mod access;
@@ -318,7 +319,8 @@ impl<'a> LinkSync<'a> {
 
             if is_due {
                 // A slow round must not write what it has read after a switch has copied newer state.
-                let has_switch = |image: &Image| switches::arriving(image, &self.link.name).is_some();
+                let has_switch =
+                    |image: &Image| switches::arriving(image, &self.link.name).is_some();
                 self.unless(has_switch, Box::pin(self.round(RoundReason::Interval, &topics))).await;
                 last_round_at = Some(Instant::now());
             } else if !truncated.is_empty() {
@@ -515,7 +517,9 @@ impl<'a> LinkSync<'a> {
                     topics.iter().filter(|(_, mirror)| is_running(mirror)).cloned().collect();
                 groups::copy(round, &running, &mut *self.copied_offsets.lock().await).await
             }
-            Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await.map(drop),
+            Part::Schemas => {
+                schemas::copy_and_hand_over(round, &mut *self.schemas.lock().await).await
+            }
             Part::Settings => {
                 self.report_missing_partitions(round, topics);
                 topics::copy_settings(round, topics).await

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Round, at_source, owner};
+use super::{Ended, Round, at_source, owner};
 use crate::starting::live_names;
 use vltava_client::consumer::Chunk;
 use vltava_client::mirrors::questions;
 use vltava_client::offsets::{EARLIEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch};
-use vltava_metadata::mirrors;
+use vltava_metadata::{mirrors, switches};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::link::{Link, SCHEMAS, SCHEMAS_TOPIC, context_of};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
@@ -251,6 +251,33 @@ pub(super) async fn copy(
         store(context, link, &theirs, &source_name, allowed_fingerprints, &mut round.outcome)
             .await?;
     Ok([theirs, ours])
+}
+
+/// Copies the schemas that this cluster lacks. While a switch moves the registry's clients here, it
+/// also brings the source's settings, modes and deletions.
+pub(super) async fn copy_and_hand_over(round: &mut Round<'_>, reading: &mut Reading) -> Ended {
+    let [theirs, ours] = copy(round, reading).await?;
+    let image = round.context.image();
+    let switch = switches::arriving(&image, &round.link.name);
+    if !switch.is_some_and(|(_, switch)| switch.terms.moves_schemas) {
+        return Ok(());
+    }
+
+    let registry = Registry::new(round.context.clone());
+    let owner = owner::caller(round.link);
+    for (subject, request) in theirs.handover_for(&ours) {
+        let answer = registry.call(&owner, request).await;
+        match answer.status {
+            200 => round.outcome.copied += 1,
+            // The registry's writer runs an earlier release, which the plan of the switch has said.
+            404 => {}
+            _ => {
+                let why = String::from_utf8_lossy(&answer.body);
+                return Err(format!("'{subject}': In this cluster: {why}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Registers the versions of the source's registry, `theirs`, that this cluster lacks, or `only`

@@ -18,6 +18,10 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
     // Whether a GET answers with the settings in effect, which may come from the context or the
     // registry, and not only with those set on the owner itself.
     let inherits = call.target.flag("defaultToGlobal") || matches!(owner.as_str(), "" | GLOBAL);
+    // The mode of the whole registry can always be changed, because that opens it again.
+    if kind == "mode" && method != "GET" && !owner.is_empty() {
+        call.check_not_left()?;
+    }
 
     match (kind, method) {
         ("config", "GET") if inherits => Ok(json!(call.settings(&owner).fields())),

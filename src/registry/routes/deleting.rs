@@ -91,6 +91,7 @@ pub(super) fn version(call: &mut Call<'_>, name: &str, number: &str) -> Result<V
 pub(super) fn context(call: &mut Call<'_>, name: &str) -> Result<Answer, Fault> {
     let context = names::context_in_path(name)?;
     call.need(Need::Delete, &names::join(&context, ""))?;
+    call.check_not_left()?;
     if call.state.subjects().any(|(subject, _)| names::context_of(subject) == context) {
         return Err(Fault::new(42211, format!("The specified context '{context}' is not empty.")));
     }

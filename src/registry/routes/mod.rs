@@ -1,9 +1,10 @@
 //! The table of routes, and the parts that all of them use. `reading`, `listing` and `masking` only read;
-//! `registering`, `copying`, `deleting` and `configuring` also make records.
+//! `registering`, `copying`, `handing_over`, `deleting` and `configuring` also make records.
 
 mod configuring;
 mod copying;
 mod deleting;
+mod handing_over;
 mod listing;
 mod masking;
 mod reading;
@@ -86,6 +87,9 @@ pub struct Setup<'a> {
     pub level: &'a str,
     /// The memory limit of the registry's state, which every broker holds whole. Beyond it nothing more is stored.
     pub bytes_max: usize,
+    /// The notice for those who try a change, if a switch moves the registry's clients to another
+    /// cluster, or has moved them.
+    pub departure: Option<&'a str>,
 }
 
 /// The result of a request.
@@ -192,6 +196,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET", ["copies"]) => copying::list(call),
         ("PUT", ["copies"]) => copying::store(call)?,
         ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
+        ("PUT", ["handover"]) => handing_over::store(call)?,
         ("GET", ["masks", topic]) => masking::list(call, topic)?,
 
         // Contexts, and facts about this registry.
@@ -308,7 +313,19 @@ impl Call<'_> {
         self.state.settings_in_effect(owner, self.setup.level)
     }
 
+    /// Refuses every change once a switch has made the registry read-only, whatever the modes of
+    /// its subjects and contexts are. The registry that serves the clients would not have it.
+    fn check_not_left(&self) -> Result<(), Fault> {
+        match self.setup.departure {
+            Some(notice) if self.state.mode_in_effect("").is_read_only() => {
+                Err(Fault::not_permitted(format!("The registry is in read-only mode. {notice}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check_writable(&self, owner: &str) -> Result<(), Fault> {
+        self.check_not_left()?;
         if self.state.mode_in_effect(owner).is_read_only() {
             Err(Fault::not_permitted(format!("{} is in read-only mode", describe_owner(owner))))
         } else {

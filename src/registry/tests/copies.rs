@@ -31,6 +31,69 @@ fn copies_keep_their_ids_and_replace_nothing() {
 }
 
 #[test]
+fn a_handover_brings_settings_modes_deletions_and_used_ids() {
+    let mut source = Registry::default();
+    for subject in ["strict", "frozen", "deleted", "relaxed"] {
+        source.register(subject, &record(subject, &["a"]));
+    }
+    source.with("PUT /config/relaxed", &json!({"compatibility": "NONE"}));
+    let mut here = Registry::default();
+    source.topic.iter().for_each(|record| here.append(record.clone()));
+    here.register(":.own:kept", &record("kept", &["a"]));
+    here.with("PUT /config/:.own:kept", &json!({"compatibility": "FULL"}));
+    here.with("PUT /mode", &json!({"mode": "READONLY"}));
+
+    source.with("PUT /config", &json!({"compatibility": "FORWARD"}));
+    source.with("PUT /config/strict", &json!({"compatibility": "FULL_TRANSITIVE"}));
+    source.ask("DELETE /config/relaxed");
+    source.with("PUT /mode/frozen", &json!({"mode": "READONLY"}));
+    source.ask("DELETE /subjects/deleted");
+    source.register("erased", &record("erased", &["a"]));
+    source.ask("DELETE /subjects/erased");
+    source.ask("DELETE /subjects/erased?permanent=true");
+
+    for (_, request) in source.state.handover_for(&here.state) {
+        let mut outsider = Registry { owns: "s", ..Registry::default() };
+        assert_eq!(outsider.send(&request)["error_code"], 40301);
+        assert_eq!(here.send(&request), json!({}));
+    }
+    here.compact_and_restart();
+    assert!(source.state.handover_for(&here.state).is_empty());
+    for path in [
+        "/config",
+        "/config/strict",
+        "/config/relaxed",
+        "/mode/frozen",
+        "/subjects/deleted/versions",
+    ] {
+        assert_eq!(here.ask(&format!("GET {path}")), source.ask(&format!("GET {path}")), "{path}");
+    }
+    assert_eq!(here.ask("GET /config/:.own:kept")["compatibilityLevel"], "FULL");
+    assert_eq!(here.state.highest_id("."), 5);
+    assert_eq!(Vec::from_iter(here.state.missing_in(&source.state)), [":.own:kept"]);
+}
+
+#[test]
+fn a_registry_that_its_clients_have_left_takes_no_change_until_it_is_opened() {
+    let mut left = Registry { departure: Some("Go west."), ..Registry::default() };
+    left.with("PUT /mode/open", &json!({"mode": "READWRITE"}));
+    left.with("PUT /mode", &json!({"mode": "READONLY"}));
+
+    let schema = json!({"schema": "\"int\""});
+    let changes = [
+        ("POST /subjects/open/versions", schema.clone()),
+        ("POST /subjects/:.other:a/versions", schema.clone()),
+        ("PUT /mode/a", json!({"mode": "READWRITE"})),
+    ];
+    for (line, body) in &changes {
+        assert!(left.with(line, body)["message"].to_string().contains("Go west."), "{line}");
+    }
+
+    left.with("PUT /mode", &json!({"mode": "READWRITE"}));
+    assert_eq!(left.with("POST /subjects/open/versions", &schema)["id"], 1);
+}
+
+#[test]
 fn a_subject_is_incomplete_while_one_that_it_refers_to_is() {
     let mut source = Registry::default();
     source.register("b", &record("b", &["a"]));

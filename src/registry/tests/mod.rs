@@ -38,6 +38,7 @@ struct Registry {
     /// The prefix of the subjects that the client owns.
     owns: &'static str,
     bytes_max: Option<usize>,
+    departure: Option<&'static str>,
 }
 
 impl Registry {
@@ -53,7 +54,8 @@ impl Registry {
 
     fn send(&mut self, request: &Request) -> Value {
         let bytes_max = self.bytes_max.unwrap_or(usize::MAX);
-        let setup = Setup { cluster_id: "c", level: "BACKWARD", bytes_max };
+        let setup =
+            Setup { cluster_id: "c", level: "BACKWARD", bytes_max, departure: self.departure };
         let outcome = answer(&self.state, setup, &Owns(self.owns), request);
         assert!(outcome.records.is_empty() || request.is_change(), "{request:?}");
         outcome.records.into_iter().for_each(|record| self.append(record));

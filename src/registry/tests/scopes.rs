@@ -85,7 +85,7 @@ impl Rights for Limited {
 
 fn within(registry: &Registry, limits: (usize, usize), line: &str, body: &Value) -> Outcome {
     let (method, target) = line.split_once(' ').unwrap();
-    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX };
+    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX, departure: None };
     let request = Request::new(method, target, body.to_string().into_bytes());
     answer(&registry.state, setup, &Limited(Cell::new(limits.0), limits.1), &request)
 }

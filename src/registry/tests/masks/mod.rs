@@ -386,7 +386,8 @@ fn only_a_user_with_the_tags_erases_or_replaces_a_version_that_counts() {
         ("DELETE", "/subjects/address/versions/2?permanent=true", Value::Null),
         ("POST", "/subjects/t-value/versions", import),
     ] {
-        let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX };
+        let setup =
+            Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX, departure: None };
         let request = Request::new(method, target, body.to_string().into_bytes());
         let outcome = answer(&rig.registry.state, setup, &WithoutTags, &request);
         let said = String::from_utf8_lossy(&outcome.answer.body).into_owned();

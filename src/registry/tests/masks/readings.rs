@@ -163,7 +163,7 @@ fn a_mirrored_id_counts_only_if_the_source_means_the_same() {
 }
 
 fn ask_without_tags(rig: &Rig, method: &str, target: &str) -> Value {
-    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX };
+    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX, departure: None };
     let outcome =
         answer(&rig.registry.state, setup, &WithoutTags, &Request::new(method, target, Vec::new()));
     serde_json::from_slice(&outcome.answer.body).unwrap()
