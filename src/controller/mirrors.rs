@@ -648,7 +648,7 @@ impl Machine {
     /// | `reopen` | the partitions must forget where they were to stop |
     /// | `seal` | the source has confirmed the end offsets of all partitions |
     /// | `finish` | all partitions are sealed |
-    /// | `fenced`, `unfenced` | whether the source topic was fenced after a stop |
+    /// | `fenced`, `unfenced` | whether the source topic was fenced after a stop, or again after a switch |
     fn decide_report(
         &mut self,
         resource: &AlterConfigsResource,
@@ -730,13 +730,9 @@ impl Machine {
                 Ok(records)
             }
             ("fenced" | "unfenced", Phase::Stopped, _)
-                if mirror.handover == Some(Handover::FenceDue)
-                    && parse_entry::<i64>(resource, "generation")? == mirror.generation =>
+                if parse_entry::<i64>(resource, "generation")? == mirror.generation =>
             {
-                Ok(vec![mirror_record(
-                    topic.id,
-                    &Mirror { handover: Handover::from_name(action), ..mirror },
-                )])
+                Ok(crate::switches::note_fencing(topic.id, mirror, action))
             }
             _ => Err(invalid("The mirror report does not match the topic's current state.")),
         }

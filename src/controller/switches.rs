@@ -82,6 +82,20 @@ pub(super) fn end_redirection(image: &Image, link: &str) -> Option<VersionedReco
     Some(entry_record(MOVED_KEY.to_owned(), None))
 }
 
+/// The records for a broker's report on the fencing of a stopped mirror's source. `result` is
+/// `fenced` or `unfenced`. A repeated report changes nothing.
+pub(super) fn note_fencing(id: TopicId, mirror: Mirror, result: &str) -> Vec<VersionedRecord> {
+    let noted = match mirror.handover {
+        Some(Handover::FenceDue) => Mirror { handover: Handover::from_name(result), ..mirror },
+        // The topic stays one that has been switched, because its producers have come with it.
+        Some(Handover::Switched) if !mirror.is_fenced_again => {
+            Mirror { is_fenced_again: true, ..mirror }
+        }
+        _ => return Vec::new(),
+    };
+    vec![mirror_record(id, &noted)]
+}
+
 /// Refuses a new topic while the clients are moving to another cluster, which would not have it.
 pub(super) fn check_new_topic(image: &Image, name: &str) -> Result<(), ApiError> {
     let is_leaving = switches::leaving(image).is_some_and(|switch| switch.terms.moves_clients);

@@ -18,7 +18,7 @@ use crate::dispatching::refresh_interval;
 use crate::leading;
 use crate::link_sync::{LinkSync, Mirrored};
 use crate::source::{self, Missing};
-use crate::switching::failover::fence_source;
+use crate::switching::failover::{fence_source, watch_old_source};
 use vltava_client::offsets::{self, LATEST};
 use vltava_client::{ClientError, Cluster};
 use vltava_metadata::topics::TopicImage;
@@ -118,6 +118,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         finish_stops(&context, &link, &link_sync),
         follow_source(&context, &link, &link_sync),
         fence_source(&context, &link, &link_sync),
+        watch_old_source(&context, &link),
         async {
             tokio::join!(link_sync.run(), link_sync.serve_readers(), link_sync.serve_switches())
         }

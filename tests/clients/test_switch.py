@@ -382,6 +382,26 @@ def test_a_hub_follows_a_region_to_its_standby_only_on_request(sides: Sides) -> 
     until("schemas go on too", lambda: hub.registry.call("GET", "/subjects/eu.orders-value/versions/2").status == 200)
 
 
+def test_an_old_cluster_that_returns_from_older_disks_is_fenced_once(sides: Sides) -> None:
+    east, west = sides
+    east.node.stop()
+    older_disk = shutil.copytree(east.node.data, east.directory / "older")
+    east.start()
+    assert east.write("orders", 1)
+    west.link.until("orders", "it has caught up", lambda found: found[0]["lag"] == 0 and not found[0]["problem"])
+    assert (done := west.switch()).returncode == 0, done
+
+    east.node.kill()
+    shutil.rmtree(east.node.data)
+    shutil.move(older_disk, east.node.data)
+    east.start()
+    until("it is fenced", lambda: "orders" in east.tool("cluster-mirrors --unfence"))
+    assert not east.write("orders", 1, seconds=1)
+
+    east.tool("cluster-mirrors --unfence --execute")
+    assert east.write("orders", 1)
+
+
 def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
     east, west = sides
     east.create("payments", 1)

@@ -2,7 +2,8 @@
 //! until the link reaches the source.
 //!
 //! A *failover* makes a mirrored topic writable without waiting for the cluster that it was copied
-//! from, the *source*. That cluster may come back, and its producers must not go on there.
+//! from, the *source*. That cluster may come back, and its producers must not go on there. The same
+//! danger follows a planned *switch*, if the source is later started from disks of before that switch.
 
 use std::time::Duration;
 
@@ -13,14 +14,15 @@ use crate::requests::invalid;
 use crate::{Mirrors, leading, link_coordinator, source};
 use vltava_client::mirrors::{many, questions};
 use vltava_client::{ClientError, Cluster};
-use vltava_metadata::{Image, mirrors};
+use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::mirror_resource::{REPORT, TOPIC};
 use vltava_protocol::json::encode;
+use vltava_protocol::mirrors::answers::Side;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::questions::MirroredQuestion;
+use vltava_protocol::mirrors::questions::{BrokersQuestion, MirroredQuestion};
 use vltava_protocol::mirrors::state::{Handover, Phase};
-use vltava_protocol::mirrors::switch::{SWITCH, SwitchId};
+use vltava_protocol::mirrors::switch::{SWITCH, Stage, SwitchId};
 use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use vltava_requests::api::context::Context;
@@ -29,6 +31,10 @@ use vltava_requests::api::context::Context;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The additional pause after the source has refused the link's user.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+/// The interval at which the source of a finished switch is asked whether it still knows of it.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+/// That interval after the source has refused the link's user, which may be gone on purpose.
+const WATCH_REFUSAL_PAUSE: Duration = Duration::from_secs(60);
 /// How long a failover waits for a sign of life from the source.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 
@@ -107,6 +113,92 @@ pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &Lin
             sleep(REFUSAL_PAUSE).await;
         }
     }
+}
+
+/// Fences the source of each topic that a switch has moved over `link`, if that source turns out to
+/// have forgotten the switch. It runs for ever, and works only on the link coordinator.
+///
+/// A topic is fenced in this way only once, so that the operator can lift the fence on purpose.
+pub(crate) async fn watch_old_source(context: &Context, link: &Link) {
+    let mut client = None;
+    loop {
+        sleep(WATCH_PAUSE).await;
+        let Some((id, switched)) = switched_topics(context, link) else {
+            client = None;
+            continue;
+        };
+
+        let watching = async {
+            let mut source = match client.take() {
+                Some(source) => source,
+                None => {
+                    let settings =
+                        source::settings(context, link).await.map_err(ClientError::Tls)?;
+                    source::connect_to_any(link, settings).await?.within(Duration::ZERO)
+                }
+            };
+            if has_forgotten(context, &mut source, &id).await? {
+                tracing::warn!(link = %link.name, "the source has state of before the switch; fencing its topics");
+                fence(context, &mut source, &switched).await?;
+            }
+            Ok(source)
+        };
+        let outcome: Result<Cluster, ClientError> = Box::pin(watching).await;
+        match outcome {
+            Ok(source) => client = Some(source),
+            Err(error) if is_refusal(&error) => sleep(WATCH_REFUSAL_PAUSE).await,
+            Err(_) => {}
+        }
+    }
+}
+
+/// The switch after which this cluster serves topics of `link`, and those of them that have not been
+/// fenced again. `None` if there are none, or if another broker is the link coordinator.
+fn switched_topics(context: &Context, link: &Link) -> Option<(SwitchId, Vec<Mirrored>)> {
+    let image = context.image();
+    if !link_coordinator::is_here(context, &image) {
+        return None;
+    }
+    let (peer, switch) = switches::all(&image)
+        .find(|(_, switch)| switch.link == link.name && switch.stage == Stage::Serving)?;
+
+    let topics: Vec<_> = mirrors::mirrors(&image)
+        .filter(|(_, mirror)| {
+            mirror.link == link.name
+                && mirror.source_cluster == peer
+                && mirror.handover == Some(Handover::Switched)
+                && !mirror.is_fenced_again
+        })
+        .map(|(topic, mirror)| (topic.clone(), mirror))
+        .collect();
+    if topics.is_empty() {
+        return None;
+    }
+    Some((SwitchId { peer: peer.to_owned(), serial: switch.serial }, topics))
+}
+
+/// Whether the source is the other cluster of the switch `id`, and none of its brokers knows of that
+/// switch. One broker is not enough, because its metadata may lag.
+async fn has_forgotten(
+    context: &Context,
+    source: &mut Cluster,
+    id: &SwitchId,
+) -> Result<bool, ClientError> {
+    let is_unaware = |side: &Side| {
+        let latest = side.switches.get(&context.cluster_id);
+        side.id == id.peer && latest.is_none_or(|switch| switch.serial < id.serial)
+    };
+    if !is_unaware(&questions::ask_at(&*source.any().await?, &BrokersQuestion).await?.side) {
+        return Ok(false);
+    }
+
+    for broker in source.node_ids().await? {
+        let answer = questions::ask_at(&*source.node(broker).await?, &BrokersQuestion).await?;
+        if !is_unaware(&answer.side) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Fences the `due` topics at the source, and reports each success to the controller. If the source

@@ -127,6 +127,8 @@ pub struct Mirror {
     /// The clusters that were the source before the mirror has followed its topic to a standby,
     /// the latest first.
     pub former_clusters: Vec<String>,
+    /// Whether the source had forgotten the switch, and its topic has been fenced a second time.
+    pub is_fenced_again: bool,
 }
 
 impl Mirror {
@@ -178,6 +180,7 @@ impl Mirror {
         put(&mut text, "in.order", Some(self.is_in_order));
         put(&mut text, "handover", self.handover.map(Handover::name));
         put(&mut text, "source.name", self.source_name.as_ref());
+        put(&mut text, "fenced.again", self.is_fenced_again.then_some(true));
         for cluster in &self.former_clusters {
             put(&mut text, "former.cluster", Some(cluster));
         }
@@ -196,6 +199,7 @@ impl Mirror {
             is_in_order: field(text, "in.order")?,
             handover: field::<String>(text, "handover").as_deref().and_then(Handover::from_name),
             source_name: field(text, "source.name"),
+            is_fenced_again: field(text, "fenced.again").unwrap_or_default(),
             former_clusters: text
                 .lines()
                 .filter_map(|line| line.strip_prefix("former.cluster="))
