@@ -1,6 +1,7 @@
 """Switches and failovers between two clusters, and links in both directions."""
 
 import json
+import re
 import shlex
 import shutil
 import socket
@@ -324,6 +325,35 @@ def test_a_switch_gives_groups_the_offsets_of_the_source(sides: Sides) -> None:
     assert (way_back := east.switch()).returncode == 0, way_back
     assert east.committed("tried", "orders", 1)[0] < 0
     assert east.committed("reads-the-standby", "orders", 1) == [3]
+
+
+def test_the_plan_names_what_no_link_copies(sides: Sides) -> None:
+    east, west = sides
+    assert "no obstacle, 0 differences\n" in output_of(*west.link.command("--switch"))
+
+    east.tool("configs --alter --topic orders --add-config errors.deadletterqueue.group.enable=true")
+    east.tool("configs --alter --entity-type brokers --entity-default --add-config quota.partitions.shop.=5")
+    east.tool("client-metrics --alter --name watched --metrics org.apache.kafka.producer. --interval 60000")
+    Link("third", east, east).configure("--create", {})
+    assert east.register("only-there") == 200 and west.register("only-here") == 200
+    west.tool("configs --alter --user gone --add-config SCRAM-SHA-256=[password=secret]")
+    west.tool("configs --alter --group jobs --add-config share.auto.offset.reset=earliest")
+    west.tool("features disable --feature share.version")
+
+    until("it is off", lambda: re.search(r"share.version.*FinalizedVersionLevel: 0", west.tool("features describe")))
+    plan = output_of(*west.link.command("--switch"))
+    for finding in (
+        "orders: errors.deadletterqueue.group.enable is false here, and true at the source",
+        "the brokers: quota.partitions.shop. is not set here, and 5 at the source",
+        "watched: these subscriptions to client metrics differ",
+        "third: only the source has these links",
+        "only-there: this cluster's registry lacks versions",
+        "only-here: this cluster's registry has versions",
+        "gone: these users can log in only here",
+        "jobs: only this cluster has share.auto.offset.reset=earliest",
+        "the feature levels: share.version is not set here, and 1 at the source",
+    ):
+        assert f"difference: {finding}" in plan
 
 
 def test_tiered_topics_switch_there_and_back(tmp_path: Path) -> None:

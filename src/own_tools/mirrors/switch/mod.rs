@@ -7,8 +7,12 @@
 //! only says what it would do.
 
 mod clients;
+#[cfg(test)]
+mod inventory;
+mod leftovers;
 mod plan;
 mod reversal;
+mod settings;
 
 use std::time::{Duration, Instant};
 

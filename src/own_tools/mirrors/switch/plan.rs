@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::clients::{judge_clients, judge_group_settings, judge_members};
+use super::leftovers::Comparison;
 use super::reversal::judge_reversal;
 use crate::command::{Failure, counted};
 use crate::link;
@@ -93,6 +94,13 @@ pub(super) async fn make(
             let next = "ask as a user who may describe the groups";
             findings.unchecked("offsets", "the members of groups", error.to_string(), next);
         }
+    }
+
+    let mut comparison =
+        Comparison { findings: &mut findings, source, destination, sides, order: &order };
+    Box::pin(comparison.judge_moving_topics()).await;
+    if !is_partial_on_purpose {
+        Box::pin(comparison.judge_whole_cluster(link)).await;
     }
 
     let from = source.bootstrap().join(",");
@@ -294,7 +302,8 @@ fn describe_steps(from: &str, to: &str, order: &Order, is_new: bool) -> String {
     steps.push(&reverse);
     let lines = (1..).zip(steps).map(|(number, step)| format!("\n{number}. {step}"));
     format!(
-        "a switch of cluster mirror {link}, from {from} to {to}\n{}",
+        "a switch of cluster mirror {link}, from {from} to {to}\n{}\n\n\
+         Each cluster keeps its own events, audit log, tables, and what vltava undo can restore.",
         Vec::from_iter(lines).concat()
     )
 }

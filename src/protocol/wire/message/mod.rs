@@ -353,6 +353,9 @@ macro_rules! record_types {
         }
 
         impl $name {
+            /// The names of all variants.
+            pub const VARIANTS: &[&str] = &[$(stringify!($variant),)*];
+
             /// Kafka's number of the record's type.
             pub fn key(&self) -> i16 {
                 match self {
