@@ -7,6 +7,7 @@ from pathlib import Path
 
 from drills.mirror_cluster import stage_in
 from drills.mirror_cost import cost
+from drills.mirror_everything import switch_everything
 from drills.mirror_moves import failover, switch
 from drills.mirror_scale import scale
 from drills.mirror_stretched import stretched
@@ -17,6 +18,7 @@ from support.node import KAFKA, VLTAVA
 MODES = {
     "switch": "a planned switch of producers and consumers to the destination of a mirror",
     "clients": "switches under running clients of three libraries, with TLS, SCRAM and ACLs; needs Java and Go",
+    "everything": "switches a cluster that uses all features there and back, and compares all it stores; needs Java",
     "failover": "kill -9 of the source, a stop at once, and the way back",
     "cost": "the CPU and the lag of a mirror and of MirrorMaker 2; VLTAVA should be an optimised build",
     "scale": "the time of start, stop and failover for many topics; VLTAVA should be an optimised build",
@@ -43,7 +45,7 @@ def options() -> argparse.Namespace:
             mode.add_argument("--topics", type=int, default=1000, help="the number of topics (1000)")
             mode.add_argument("--nodes", type=int, default=1, help="the nodes of each cluster, and the replicas (1)")
     given = parser.parse_args()
-    if (given.mode == "cost" or getattr(given, "source", VLTAVA) == KAFKA) and apache_kafka.missing():
+    if (given.mode in ("cost", "everything") or getattr(given, "source", VLTAVA) == KAFKA) and apache_kafka.missing():
         parser.error(apache_kafka.missing())
     if given.keep and given.keep.exists() and any(given.keep.iterdir()):
         parser.error(f"{given.keep} is not empty")
@@ -62,6 +64,8 @@ def main() -> None:
             failover(stage, given.source)
         elif given.mode == "clients":
             move_clients(stage, 1 if given.failover else given.switches, 3, given.failover)
+        elif given.mode == "everything":
+            switch_everything(stage)
         elif given.mode == "cost":
             cost(stage, given.megabytes_per_second)
         elif given.mode == "scale":
