@@ -121,6 +121,7 @@ pub(super) enum Event {
     Switch,
     SwitchTakenBack,
     DisturbedSwitch,
+    AcknowledgedChange,
 }
 
 /// The events that runs with one cluster report, each with its label.
@@ -210,7 +211,7 @@ const TEXTS: [(Event, &str); 82] = [
 ];
 
 /// The events that runs with two clusters report, each with its label.
-const MIRROR_TEXTS: [(Event, &str); 31] = [
+const MIRROR_TEXTS: [(Event, &str); 32] = [
     (Event::PowerFailure, "power failures"),
     (Event::MirrorStart, "mirrors started"),
     (Event::Failback, "mirrors started for a failback"),
@@ -242,6 +243,7 @@ const MIRROR_TEXTS: [(Event, &str); 31] = [
     (Event::Switch, "planned switches"),
     (Event::SwitchTakenBack, "switches that were taken back"),
     (Event::DisturbedSwitch, "faults, kills and second operators within a switch"),
+    (Event::AcknowledgedChange, "changes of offsets, ACLs and topics around a switch"),
 ];
 
 /// The counts of one run, or of many. Displayed with one line for each kind of event.

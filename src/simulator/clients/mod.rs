@@ -4,6 +4,7 @@
 
 pub(super) mod administrator;
 mod bookkeeper;
+pub(super) mod changer;
 mod committer;
 mod consumer;
 mod copier;
@@ -149,7 +150,7 @@ impl Client {
         let mut random = Random::new(seed);
         let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { TIME_LIMIT_MS };
         let mut settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
-        if writers::NAMES.contains(&name) {
+        if writers::NAMES.contains(&name) || name == changer::APPLICATION {
             // A switch sends none of Vltava's own clients on.
             settings.client_software_name = "application";
         }

@@ -25,6 +25,7 @@
 //! The functions here return `None` after a violated invariant, which ends the run.
 
 pub(super) mod book;
+mod changes;
 mod checks;
 mod history;
 mod hub;

@@ -3,7 +3,7 @@
 
 use super::story::DAY_MS;
 use super::{PARTITIONS, Regions, TOPIC, hub, topic_in};
-use crate::clients::{Client, topics};
+use crate::clients::{Client, changer, topics};
 use crate::world::World;
 use vltava_client::ClientError;
 use vltava_client::admin::partitions::{Election, elect};
@@ -38,6 +38,8 @@ pub(super) enum Order {
     ElectUncleanly,
     /// Deletes the source's topic.
     DeleteSource,
+    /// Deletes the destination's topics that the source no longer has.
+    DeleteOrphans,
 }
 
 /// A new client for the operator. The seed 0 gives it the normal timeout.
@@ -63,6 +65,7 @@ impl Regions {
                 )
                 .await
             }
+            Order::DeleteOrphans => self.delete_orphans().await,
             Order::SetUp => {
                 create_topic(&mut at_source, &self.story.topic_settings()).await?;
                 // In some runs the operator creates the destination's topic too, to give it its own
@@ -140,6 +143,13 @@ impl Regions {
         if here.site.features.tiering {
             settings
                 .extend(hub::LINK_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
+        if self.story.is_planned {
+            settings.extend([
+                ("mirror.acls.include".into(), ".*".into()),
+                ("mirror.topics.include".into(), format!("{}.*", changer::PREFIX)),
+                ("mirror.sync.interval.ms".into(), "2000".into()),
+            ]);
         }
         if self.story.history.is_some() {
             // A short interval, so that the mirror sync gets chances to change the retention.

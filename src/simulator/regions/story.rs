@@ -124,6 +124,16 @@ impl Story {
 
     /// Changes the default settings of the nodes of the cluster in `subnet`, if the story needs it.
     pub(super) fn adjust(&self, subnet: u8, defaults: &mut Settings) {
+        if self.is_planned {
+            // ACLs can only be stored with an authorizer. They restrict nobody here.
+            defaults.extend([
+                (
+                    "authorizer.class.name",
+                    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                ),
+                ("super.users", "User:ANONYMOUS"),
+            ]);
+        }
         if let Some(history) = self.history {
             *defaults = vec![
                 ("log.initial.task.delay.ms", "0"),

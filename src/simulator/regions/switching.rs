@@ -1,14 +1,16 @@
 //! Planned switches under producers that never restart. A *switch* moves the clients from the
 //! source cluster to the one that mirrors it, and reverses the mirror. Switches are numbered by
 //! their *serial*. Two operators give commands at once, and end them at any point, while nodes and
-//! the link fail.
+//! the link fail, and while other clients change offsets, ACLs and topics (`changes`).
 //!
 //! # Invariants
 //!
 //! * The topic never takes writes in both clusters.
 //! * Without faults, one command finishes a switch or takes it back, wherever the others have left it.
+//! * After each switch, the cluster that serves has every acknowledged change, and no group would skip a record.
 //! * In the end both clusters have each acknowledged record once, and no aborted one.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
@@ -17,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::orders::{LINK, Order};
 use super::steps::NO_FAULTS;
 use super::{Regions, TOPIC};
+use crate::clients::changer::{self, Changes};
 use crate::counts::Event;
 use crate::world::World;
 use vltava_metadata::{mirrors, switches};
@@ -32,6 +35,14 @@ const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RUN: bool = false;
 const CANCEL: bool = true;
 
+/// One switch that the operators have agreed on.
+struct Planned {
+    serial: i64,
+    /// The topics that move, sorted.
+    topics: Vec<String>,
+    changes: Rc<Changes>,
+}
+
 impl Regions {
     /// Carries out a whole run with two planned switches, each of which is disturbed and then
     /// finished or taken back. The producers must go on after each.
@@ -46,10 +57,15 @@ impl Regions {
         // The producers stay the same when the clusters swap their roles, so keep hold of their
         // state.
         let clients = self.source.shared.clone();
+        let changes = Rc::new(Changes::default());
         for serial in 1..=2 {
+            let changers = changer::start(&mut self.random, &clients, &changes);
+            let topics = self.settle_topics(&changes).await?;
+            let planned = Planned { serial, topics, changes: changes.clone() };
+
             // Begin the switch amid faults. Then end the faults, and finish it or take it back.
-            let commands = self.disturb(serial).await?;
-            self.conclude(serial).await?;
+            let commands = self.disturb(&planned).await?;
+            self.conclude(&planned).await?;
             for command in &commands {
                 command.abort();
             }
@@ -60,6 +76,7 @@ impl Regions {
                     .all(|name| clients.progress.borrow()[name] > before[name])
             })
             .await?;
+            self.check_changes(&changes, &changers).await?;
         }
 
         clients.is_over.set(true);
@@ -71,14 +88,21 @@ impl Regions {
         self.read_back(&self.destination).await
     }
 
-    /// Spawns an operator's command that runs the switch `serial`, or takes it back if `cancels` is
+    /// Spawns an operator's command that runs the `planned` switch, or takes it back if `cancels` is
     /// set. The command is killed after `time_limit`. Its outcome is only logged: the checks
     /// look at the clusters.
-    fn start_command(&self, serial: i64, cancels: bool, time_limit: Duration) -> JoinHandle<()> {
+    fn start_command(
+        &self,
+        planned: &Planned,
+        cancels: bool,
+        time_limit: Duration,
+    ) -> JoinHandle<()> {
+        let serial = planned.serial;
+        let changes = planned.changes.clone();
         let [mut source, mut destination] = [&self.source, &self.destination]
             .map(|world| world.shared.tool(Duration::from_secs(3)));
         let event_log = self.event_log.clone();
-        let topics = vec![TOPIC.to_owned()];
+        let topics = planned.topics.clone();
         let terms =
             Terms { topics: switch::checksum_of(&topics), moves_clients: true, ..Terms::default() };
         let order = switch::Order {
@@ -94,7 +118,17 @@ impl Regions {
             if cancels { "cancels" } else { "runs" }
         ));
         task::spawn(async move {
-            let tell = |line: &str| event_log.note(format!("the command: {line}"));
+            changes.hurry();
+            let tell = |line: &str| {
+                event_log.note(format!("the command: {line}"));
+                // The command is about to make the source refuse changes.
+                if line.starts_with("the destination is ready") {
+                    changes.may_change_topics.set(true);
+                }
+                if !line.starts_with("waiting") {
+                    changes.hurry();
+                }
+            };
             let mut switcher = Switcher::new(&mut source, &mut destination, &tell);
             if cancels {
                 let outcome = timeout(time_limit, Box::pin(switcher.cancel(serial))).await;
@@ -106,10 +140,11 @@ impl Regions {
         })
     }
 
-    /// Begins the switch `serial`, and disturbs it four times, each time just after one of its
+    /// Begins the `planned` switch, and disturbs it four times, each time just after one of its
     /// steps. Returns the commands, which may still run.
-    async fn disturb(&mut self, serial: i64) -> Option<Vec<JoinHandle<()>>> {
-        let mut commands = vec![self.start_command(serial, RUN, 10 * PATIENCE)];
+    async fn disturb(&mut self, planned: &Planned) -> Option<Vec<JoinHandle<()>>> {
+        let serial = planned.serial;
+        let mut commands = vec![self.start_command(planned, RUN, 10 * PATIENCE)];
         for _ in 0..4 {
             for _ in 0..=self.random.below(2) {
                 self.await_step(serial).await?;
@@ -126,8 +161,8 @@ impl Regions {
                         command.abort();
                     }
                 }
-                1 => commands.push(self.start_command(serial, CANCEL, time_limit)),
-                2 => commands.push(self.start_command(serial, RUN, time_limit)),
+                1 => commands.push(self.start_command(planned, CANCEL, time_limit)),
+                2 => commands.push(self.start_command(planned, RUN, time_limit)),
                 _ => self.inject_fault().await?,
             }
         }
@@ -152,15 +187,16 @@ impl Regions {
     }
 
     /// Ends the faults, and has one operator finish the switch or take it back.
-    async fn conclude(&mut self, serial: i64) -> Option<()> {
+    async fn conclude(&mut self, planned: &Planned) -> Option<()> {
+        let serial = planned.serial;
         self.heal();
         self.wait_until("healthy clusters", Self::is_fully_in_sync).await?;
 
         // Sometimes the operator first tries to cancel the switch.
         if self.random.below(4) == 0 {
-            self.run_command(serial, CANCEL).await?;
+            self.run_command(planned, CANCEL).await?;
         }
-        self.run_command(serial, RUN).await?;
+        self.run_command(planned, RUN).await?;
         self.wait_until("a switch that is finished or taken back", |regions| {
             regions.outcome(serial).is_some()
         })
@@ -176,8 +212,8 @@ impl Regions {
     }
 
     /// Starts a command, and waits for its end.
-    async fn run_command(&mut self, serial: i64, cancels: bool) -> Option<()> {
-        let command = self.start_command(serial, cancels, 10 * PATIENCE);
+    async fn run_command(&mut self, planned: &Planned, cancels: bool) -> Option<()> {
+        let command = self.start_command(planned, cancels, 10 * PATIENCE);
         self.wait_until("the end of the command", |_| command.is_finished()).await
     }
 

@@ -83,14 +83,29 @@ fn a_disturbed_switch_is_finished_or_taken_back() {
     let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: None };
     let counts = run_switches(plan).unwrap_or_else(|finding| panic!("{}", text(&finding)));
     assert_eq!(counts.get(Event::Switch) + counts.get(Event::SwitchTakenBack), 2);
+    assert!(counts.get(Event::AcknowledgedChange) > 0);
+}
+
+/// Searches for a switch in which the mistake `planted` leads to a finding with the words `sign`.
+fn must_find_in_switch(planted: &'static str, sign: &str) {
+    let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: Some(planted) };
+    let found = search(planted, 0..300, |seed| find_planted(plan, seed..=seed));
+    assert!(found.findings[0].contains(sign), "{}", text(&found));
+}
+
+#[test]
+fn planted_offsets_that_outlive_their_group_are_found() {
+    must_find_in_switch("switch-keeps-copied-offsets", "a group would skip records");
+}
+
+#[test]
+fn planted_loss_of_a_late_acl_is_found() {
+    must_find_in_switch("switch-skips-last-acls", "an acknowledged change is missing");
 }
 
 #[test]
 fn planted_early_lifting_of_a_fence_is_found() {
-    let planted = "switch-lifts-fence-early";
-    let plan = Plan { seed: 0, steps: 0, is_loud: false, planted: Some(planted) };
-    let found = search(planted, 78..278, |seed| find_planted(plan, seed..=seed));
-    assert!(found.findings[0].contains("takes writes"), "{}", text(&found));
+    must_find_in_switch("switch-lifts-fence-early", "takes writes");
 }
 
 #[test]
