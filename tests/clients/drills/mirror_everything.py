@@ -269,27 +269,24 @@ class Drill:
             found.update(differences(snapshot(self.standby), snapshot(self.serving)))
             return unnamed({thing: values for thing, values in found.items() if not why_it_may_differ(thing)})
 
-        def since_the_switch() -> list[str]:
-            changed = differences(before, after)
-            return unnamed({it: its for it, its in changed.items() if it.kind not in (*PROGRESS, "link")})
-
         # The reversed link could make the clusters equal by removing from the old one what the switch has left behind.
         after = snapshot(self.serving)
-        self.expect("the plan names all that the old cluster had, and the new one has not", since_the_switch, 0)
+        changed = {it: its for it, its in differences(before, after).items() if it.kind not in (*PROGRESS, "link")}
+        self.expect("the plan names each difference from the old cluster as it was", lambda: unnamed(changed), 0)
         self.expect("the plan names each difference between the standby and the new cluster", between_clusters)
         unseen = PLANTED - {Thing(thing.kind, thing.names) for thing in found}
         self.expect("the comparison finds the planted differences", lambda: sorted(map(str, unseen)), 0)
-        named = sum(is_named(thing, plan) for thing in found)
-        print(f"  {len(after)} things are compared, {len(found)} differ, and the plan names {named}")
-        for reason, count in Counter(filter(None, map(why_it_may_differ, found))).items():
-            print(f"      {count} rightly: {reason}")
+        print(f"  {len(after)} things are compared, and these differ:")
+        for thing in sorted(found | changed):
+            reason = why_it_may_differ(thing) or ("named by the plan" if is_named(thing, plan) else "NOT NAMED")
+            print(f"      {thing} ({reason})")
 
     def move(self, name: str) -> None:
         print(f"\nthe switch {name}")
         change_schemas(self.serving, self.standby, name)
         change_copied_things(self.serving, name)
         self.ruled.append(name)
-        self.standby.tool("configs --alter --group trial --add-config share.isolation.level=read_committed")
+        self.standby.change_only_here("configs --alter --group trial --add-config share.isolation.level=read_committed")
         plan, before = self.plan(), snapshot(self.serving)
         self.switch_under_load()
         self.check_applications()

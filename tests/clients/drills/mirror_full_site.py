@@ -81,6 +81,11 @@ class FullSite(Site):
         }
         return super().format(program, more)
 
+    def change_only_here(self, line: str) -> None:
+        """Runs a tool with the client id whose changes a cluster takes even after it has sent its clients on."""
+        write_properties(file := self.directory / "standby.properties", {"client.id": "standby"})
+        self.tool(f"{line} --command-config {file}")
+
     def topic(self, name: str, partition: int = 0) -> Topic:
         return Topic(self.api, name, partition)
 
