@@ -6,14 +6,17 @@ use crate::share::request::ShareRequest;
 use crate::step::Step;
 use vltava_metadata::{mirrors, switches};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 
 /// Whether a request would set or delete offsets. Those of transactions are left out, because a
 /// switch waits for the end of all transactions, and lets no new one begin.
 fn changes_offsets(request: &GroupRequest) -> bool {
     match request {
-        GroupRequest::CommitOffsets { .. }
-        | GroupRequest::Delete { .. }
-        | GroupRequest::DeleteOffsets(_) => true,
+        // A link's sync marks the offsets that it copies. The other cluster has those already.
+        GroupRequest::CommitOffsets { request, .. } => {
+            request.unknown_tags.get(tag::ORIGIN).is_none()
+        }
+        GroupRequest::Delete { .. } | GroupRequest::DeleteOffsets(_) => true,
         GroupRequest::Share(request) => matches!(
             **request,
             ShareRequest::AlterOffsets(_)

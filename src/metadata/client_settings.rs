@@ -20,23 +20,29 @@ const OF_STORAGE: [&str; 8] = [
     "remote.",
 ];
 
-/// The settings of brokers that clients feel, besides the defaults of topics and groups, the limits
-/// of tenants and the rules for topics.
-const OF_BROKERS: [&str; 24] = [
-    "allow.everyone.if.no.acl.found",
+/// The settings of brokers that clients feel, and that also protect the cluster's own disks and
+/// connections. A standby needs them as much as the cluster that serves.
+const SAFEGUARDS: [&str; 7] = [
     "audit.log.events",
+    "deletions.paused",
+    "log.encryption.key",
+    "max.connection.creation.rate",
+    "max.connections",
+    "max.connections.per.ip",
+    "undo.window.ms",
+];
+
+/// The other settings of brokers that clients feel, besides the defaults of topics and groups, the
+/// limits of tenants and the rules for topics.
+const OF_BROKERS: [&str; 17] = [
+    "allow.everyone.if.no.acl.found",
     "authorizer.groups.enable",
     "auto.create.topics.enable",
     "connections.max.reauth.ms",
     "default.replication.factor",
     "delete.topic.enable",
-    "deletions.paused",
     "errors.deadletterqueue.auto.create.topics.enable",
     "errors.deadletterqueue.topic.name.prefix",
-    "log.encryption.key",
-    "max.connection.creation.rate",
-    "max.connections",
-    "max.connections.per.ip",
     "num.partitions",
     "offset.metadata.max.bytes",
     "offsets.retention.minutes",
@@ -46,7 +52,6 @@ const OF_BROKERS: [&str; 24] = [
     "transaction.max.timeout.ms",
     "transaction.two.phase.commit.enable",
     "transactional.id.expiration.ms",
-    "undo.window.ms",
 ];
 
 /// Whether clients feel this setting of a topic. An unknown setting counts as felt.
@@ -63,7 +68,12 @@ pub fn of_topics() -> impl Iterator<Item = &'static str> {
 /// their names.
 pub fn of_brokers() -> impl Iterator<Item = &'static str> {
     let topic_defaults = of_topics().flat_map(topic_synonyms).map(|synonym| synonym.name);
-    OF_BROKERS.into_iter().chain(topic_defaults)
+    OF_BROKERS.into_iter().chain(SAFEGUARDS).chain(topic_defaults)
+}
+
+/// Whether this setting of a broker has a use even in a cluster that serves no clients.
+pub fn is_safeguard(key: &str) -> bool {
+    SAFEGUARDS.contains(&key)
 }
 
 /// Whether clients feel this setting of a broker.

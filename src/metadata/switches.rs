@@ -99,8 +99,14 @@ pub fn has_reached_fence(image: &Image, id: &SwitchId) -> bool {
 /// Whether groups' offsets must not change, because a switch that moves the clients has fenced the
 /// topics. The other cluster then copies the offsets for the last time, and would miss a later change.
 pub fn holds_offsets(image: &Image) -> bool {
-    // This order spares a cluster without such a switch the search through its fences.
-    all(image).filter(|(_, switch)| switch.terms.moves_clients).any(|(peer, switch)| {
+    // A request that arrived just before the clients were sent on must not slip through afterwards.
+    // But a failover back to this cluster ends the hold, whatever fence is left.
+    let is_departing = |switch: &Switch| match switch.stage {
+        Stage::Leaving => switch.terms.moves_clients,
+        Stage::Left => moved(image).as_ref() == Some(switch),
+        _ => false,
+    };
+    all(image).filter(|(_, switch)| is_departing(switch)).any(|(peer, switch)| {
         fences(image).any(|(_, fence)| fence.peer == peer && fence.serial == switch.serial)
     })
 }

@@ -23,6 +23,7 @@ pub(super) async fn add_successors(context: &Context, recoveries: &mut [AlterCon
     let image = context.image();
     let mut by_link: BTreeMap<String, Vec<(&mut AlterConfigsResource, Mirror)>> = BTreeMap::new();
     for recovery in recoveries {
+        recovery.configs.retain(|config| config.name != SUCCESSOR);
         let id = image.topics.id(&recovery.resource_name);
         if let Some(mirror) = id.and_then(|id| mirrors::mirror_of(&image, id)) {
             by_link.entry(mirror.link.clone()).or_default().push((recovery, mirror));

@@ -118,7 +118,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
         finish_stops(&context, &link, &link_sync),
         follow_source(&context, &link, &link_sync),
         fence_source(&context, &link, &link_sync),
-        watch_old_source(&context, &link),
+        watch_old_source(&context, &link, &link_sync),
         async {
             tokio::join!(link_sync.run(), link_sync.serve_readers(), link_sync.serve_switches())
         }

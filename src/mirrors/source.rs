@@ -340,8 +340,7 @@ impl Opened {
         let id = answered(listed(&self.metadata, &source_name), &source_name).ok()?.topic_id;
 
         // A standby's topic usually has the id of its source. If not, its mirror state names that id.
-        let their_mirrors = self.mirrored().await.ok();
-        let theirs = their_mirrors.and_then(|all| all.get(&source_name)).map(|topic| &topic.mirror);
+        let theirs = self.mirrored().await.ok()?.get(&source_name).map(|topic| &topic.mirror);
         let is_copy = id == mirror.source_topic
             || theirs.is_some_and(|theirs| {
                 is_mirror_of(theirs, &mirror.source_cluster, mirror.source_topic)

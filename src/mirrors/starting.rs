@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::link_sync::schemas::{self, Lacking};
 use crate::source::{Opened, Plan, refused, source_error};
-use crate::topic_settings::{self, Extent, Rules, Theirs, storage_kind};
+use crate::topic_settings::{self, Answer, Extent, Rules, Theirs, storage_kind};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::mirrors::questions;
 use vltava_client::{ClientError, Cluster, identity};
@@ -74,10 +74,7 @@ pub(super) async fn plan_all(
         lacking = Box::pin(compared).await;
     }
 
-    let has_remote_topics =
-        source_settings.topics.values().flatten().any(|theirs| storage_kind(theirs).is_some());
-    let may_share_bucket =
-        has_remote_topics && !has_other_bucket(context, &mut opened.source).await;
+    let may_share_bucket = may_share_bucket(context, &mut opened.source, &source_settings).await;
 
     let mut plans = Vec::new();
     for &(name, _) in names {
@@ -229,12 +226,15 @@ pub(super) fn own_bucket(context: &Context) -> Option<String> {
     Some(fingerprint(tier.storage.bucket_and_prefix().as_bytes()))
 }
 
-/// Whether both clusters have tiered storage, and certainly in different places. Only a source that
-/// runs Vltava can tell.
-async fn has_other_bucket(context: &Context, source: &mut Cluster) -> bool {
-    let Some(ours) = own_bucket(context) else { return false };
+/// Whether some of the topics with these `settings` are in a bucket that this cluster may use too. Only
+/// a source that runs Vltava can rule that out.
+async fn may_share_bucket(context: &Context, source: &mut Cluster, settings: &Answer) -> bool {
+    if settings.topics.values().flatten().all(|theirs| storage_kind(theirs).is_none()) {
+        return false;
+    }
+    let Some(ours) = own_bucket(context) else { return true };
     let answer = Box::pin(questions::ask(source, &BucketQuestion)).await;
-    answer.is_ok_and(|answer| answer.bucket.is_some_and(|theirs| theirs != ours))
+    !answer.is_ok_and(|answer| answer.bucket.is_some_and(|theirs| theirs != ours))
 }
 
 /// Refuses a topic whose records are in object storage at the source, unless the link allows it.

@@ -179,6 +179,7 @@ def check_changes_at_the_old_address(old: Side, new: Side) -> None:
     reset = "consumer-groups --reset-offsets --group g --topic orders --to-offset 1 --execute"
     assert run(binary(), *shlex.split(reset), "--bootstrap-server", old.address).returncode == 1
     old.tool("configs --alter --topic orders --add-config file.delete.delay.ms=1")
+    old.tool("configs --alter --entity-type brokers --entity-default --add-config deletions.paused=true")
     (properties := old.directory / "standby.properties").write_text("client.id=standby")
     old.tool(f"topics --create --topic local --command-config {properties}")
 
@@ -351,7 +352,7 @@ def test_the_plan_names_what_no_link_copies(sides: Sides) -> None:
         "only-here: this cluster's registry has versions",
         "gone: these users can log in only here",
         "jobs: only this cluster has share.auto.offset.reset=earliest",
-        "the feature levels: share.version is not set here, and 1 at the source",
+        "the feature levels: share.version is 0 here, and 2 at the source",
     ):
         assert f"difference: {finding}" in plan
 

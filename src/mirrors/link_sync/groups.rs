@@ -16,7 +16,8 @@ use super::coordinators::{self, Listed, Offsets, OffsetsByGroup, Wanted, WriteOu
 use super::fence::{Fence, is_current};
 use super::machine::{self, Arrived, Ceiling, Written};
 use super::{
-    BATCH, Ended, Mirrored, Round, RoundReason, at_source, in_this_cluster, name_at_source,
+    BATCH, Ended, Mirrored, Round, RoundReason, at_source, handover, in_this_cluster,
+    name_at_source,
 };
 use crate::leading;
 use vltava_client::Cluster;
@@ -54,7 +55,7 @@ pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
 }
 
 /// Removes the offsets of topics whose mirror state has changed: after a stop they belong to this cluster's consumers.
-async fn drop_offsets_of_changed_topics(
+pub(super) async fn drop_offsets_of_changed_topics(
     context: &Context,
     fence: &mut Fence,
     topics: &BTreeMap<&str, &Mirrored>,
@@ -69,7 +70,7 @@ async fn drop_offsets_of_changed_topics(
     Ok(())
 }
 
-fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
+pub(super) fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
     topics.iter().map(|mirrored| (&*mirrored.0.name, mirrored)).collect_map()
 }
 
@@ -102,8 +103,7 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
 /// succeeded for all groups, the controller is told to forget the truncation points.
 ///
 /// After a switch, this is also the moment at which the groups' offsets here become copies of the
-/// source's. They are committed again with the mark of a copy, so that the switch back removes those
-/// that are deleted at the source meanwhile.
+/// source's (`handover`).
 ///
 /// `copied_offsets` tells which offsets the sync has copied itself, and `fence` has the controller
 /// confirm a topic's state before each write.
@@ -126,9 +126,9 @@ pub(super) async fn rewind(
     }
 
     let names: BTreeSet<_> = ceilings.keys().map(|partition| partition.topic.clone()).collect();
-    let origin = origin_after_switch(&image, link, topics);
+    let origin = handover::origin(&image, link, topics);
     let mut outcome = Ok(());
-    for (kind, groups) in listed {
+    for (kind, groups) in listed.clone() {
         let wanted = Wanted { kind, topics: &names, is_stable: false, except: None };
         for chunk in Vec::from_iter(groups).chunks(BATCH) {
             let offsets = coordinators::read(here, chunk, wanted).await.map_err(in_this_cluster)?;
@@ -139,15 +139,6 @@ pub(super) async fn rewind(
                     }
                     Err(_) => Offsets::new(),
                 };
-                let would_skip = !changes.is_empty();
-                if let Ok(ours) = &ours
-                    && origin.is_some()
-                    && kind == coordinators::Kind::Consumer
-                {
-                    for (partition, committed) in ours {
-                        changes.entry(partition.clone()).or_insert_with(|| committed.clone());
-                    }
-                }
                 // Drop the changes for topics whose mirror state has changed since the round began.
                 drop_offsets_of_changed_topics(context, fence, &topics_by_name, &mut changes)
                     .await?;
@@ -161,7 +152,6 @@ pub(super) async fn rewind(
                 // The other groups are still rewound, and the first error is returned at the end.
                 outcome = outcome.and(match result {
                     Ok(WriteOutcome::Done) => Ok(()),
-                    Ok(WriteOutcome::GroupInUse) if !would_skip => Ok(()),
                     Ok(WriteOutcome::GroupInUse) => Err(format!(
                         "'{group}': It would skip records. It is moved back when it has no members \
                          here, so stop its consumers."
@@ -172,6 +162,9 @@ pub(super) async fn rewind(
         }
     }
     outcome?;
+    if let Some(origin) = origin {
+        handover::mark_as_copies(context, here, fence, topics, &listed, origin).await?;
+    }
 
     let rewound_topics = topics.iter().filter(|mirrored @ (topic, _)| {
         awaits_rewind(&image, topic) && is_current(context, mirrored)
@@ -182,17 +175,6 @@ pub(super) async fn rewind(
     });
     leading::send_reports(context, reports.collect()).await;
     Ok(())
-}
-
-/// The mark of the offsets that are copied over `link`, if a switch has moved this cluster's clients
-/// to the link's source.
-fn origin_after_switch(image: &Image, link: &Link, topics: &[Mirrored]) -> Option<u32> {
-    if switches::moved(image)?.link != link.name {
-        return None;
-    }
-    let (_, mirror) = topics.first()?;
-    let are_own_topics = false;
-    Some(coordinators::origin(&mirror.source_cluster, are_own_topics))
 }
 
 /// The replacements for those of a group's offsets, `ours`, that are beyond their ceiling.

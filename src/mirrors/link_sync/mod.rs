@@ -8,7 +8,7 @@
 //! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`,
 //! `topics` and `access`. `machine` computes the differences between the clusters, and `owner` is
 //! the identity that writes them. `masks` runs on any broker whose readers wait for schemas.
-//! `wishes` runs the rounds that a switch asks for.
+//! `wishes` runs the rounds that a switch asks for, and `handover` marks offsets after one.
 //!
 //! # Invariants
 //!
@@ -26,6 +26,7 @@ mod coordinators;
 mod fence;
 mod groups;
 mod growth;
+mod handover;
 mod machine;
 mod masks;
 pub(super) mod origins;

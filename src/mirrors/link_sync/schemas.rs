@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Ended, Round, at_source, owner};
+use super::{Ended, Round, RoundReason, at_source, owner};
 use crate::starting::live_names;
 use vltava_client::consumer::Chunk;
 use vltava_client::mirrors::questions;
@@ -265,7 +265,8 @@ pub(super) async fn copy_and_hand_over(round: &mut Round<'_>, reading: &mut Read
 
     let registry = Registry::new(round.context.clone());
     let owner = owner::caller(round.link);
-    for (subject, request) in theirs.handover_for(&ours) {
+    let is_last_round = round.occasion == RoundReason::GracefulStop;
+    for (subject, request) in theirs.handover_for(&ours, is_last_round) {
         let answer = registry.call(&owner, request).await;
         match answer.status {
             200 => round.outcome.copied += 1,

@@ -119,7 +119,7 @@ pub(crate) async fn fence_source(context: &Context, link: &Link, link_sync: &Lin
 /// have forgotten the switch. It runs for ever, and works only on the link coordinator.
 ///
 /// A topic is fenced in this way only once, so that the operator can lift the fence on purpose.
-pub(crate) async fn watch_old_source(context: &Context, link: &Link) {
+pub(crate) async fn watch_old_source(context: &Context, link: &Link, link_sync: &LinkSync<'_>) {
     let mut client = None;
     loop {
         sleep(WATCH_PAUSE).await;
@@ -139,7 +139,9 @@ pub(crate) async fn watch_old_source(context: &Context, link: &Link) {
             };
             if has_forgotten(context, &mut source, &id).await? {
                 tracing::warn!(link = %link.name, "the source has state of before the switch; fencing its topics");
-                fence(context, &mut source, &switched).await?;
+                let fenced = fence(context, &mut source, &switched).await;
+                link_sync.note_fencing(fenced.as_ref().err());
+                fenced?;
             }
             Ok(source)
         };

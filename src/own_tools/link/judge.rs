@@ -370,7 +370,8 @@ fn compare_features(
     // A zero id means that the source has no topic ids.
     if in_source.id != in_destination.id && !in_source.id.is_zero() {
         let cause = "the topic has another id here: running clients of franz-go, and share consumers, need a restart";
-        let next = "restart them after the move; or delete a mirror that 0.3.0 or you have created, and start it again";
+        let next = "restart them after the move; or delete a mirror that 0.3.0 or you have created, and start it \
+                    again. For a tiered topic, the clusters need different bucket names or prefixes";
         notes.add(Difference, "clients", name, cause, next);
     }
 

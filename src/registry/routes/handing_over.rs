@@ -27,7 +27,10 @@ fn step(owner: &str, mut body: Value) -> (String, Request) {
 impl State {
     /// The requests after which the registry `other` behaves like this one, each with the subject or
     /// context that it changes. `other` must have this registry's versions already.
-    pub fn handover_for(&self, other: &Self) -> Vec<(String, Request)> {
+    ///
+    /// Before the switch's last round, `is_last`, no subject is opened for changes: if the switch
+    /// were taken back, both registries would give out ids.
+    pub fn handover_for(&self, other: &Self, is_last: bool) -> Vec<(String, Request)> {
         let mut steps = Vec::new();
 
         let with_settings: BTreeSet<_> =
@@ -45,7 +48,8 @@ impl State {
         for owner in with_modes.into_iter().filter(|owner| !owner.is_empty()) {
             let wanted = self.own_mode(owner);
             let stays = wanted.is_none() && self.leaves_to(other, owner);
-            if wanted != other.own_mode(owner) && !stays {
+            let may_open = !wanted.is_some_and(Mode::is_read_only);
+            if wanted != other.own_mode(owner) && !stays && (is_last || !may_open) {
                 steps.push(step(owner, json!({"mode": wanted.map(Mode::name)})));
             }
         }

@@ -52,13 +52,17 @@ fn a_handover_brings_settings_modes_deletions_and_used_ids() {
     source.ask("DELETE /subjects/erased");
     source.ask("DELETE /subjects/erased?permanent=true");
 
-    for (_, request) in source.state.handover_for(&here.state) {
+    source.with("PUT /mode/strict", &json!({"mode": "READWRITE"}));
+    let [rehearsal, last] =
+        [false, true].map(|is_last| source.state.handover_for(&here.state, is_last));
+    assert_eq!(rehearsal.len() + 1, last.len(), "only the last round opens a subject");
+    for (_, request) in last {
         let mut outsider = Registry { owns: "s", ..Registry::default() };
         assert_eq!(outsider.send(&request)["error_code"], 40301);
         assert_eq!(here.send(&request), json!({}));
     }
     here.compact_and_restart();
-    assert!(source.state.handover_for(&here.state).is_empty());
+    assert!(source.state.handover_for(&here.state, true).is_empty());
     for path in [
         "/config",
         "/config/strict",

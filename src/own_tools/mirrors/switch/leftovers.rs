@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::settings;
-use crate::takeover::check::report::{Findings, list_some};
+use crate::takeover::check::report::{Findings, Level, list_some};
 use vltava_client::admin::settings::{BROKER, Scope, describe, describe_request};
 use vltava_client::admin::{groups, topics, users};
 use vltava_client::mirrors::{self, questions};
@@ -154,23 +154,19 @@ impl Comparison<'_> {
     }
 
     async fn judge_tokens(&mut self) -> Result<(), ClientError> {
-        let id = self.source.node_ids().await?.first().copied().unwrap_or_default().to_string();
-        let key = Scope::Keys(&["delegation.token.secret.key"]);
-        let described = describe(self.source, BROKER, &id, key).await?;
-        if described.iter().all(|setting| setting.config_source == ConfigSource::Default.code()) {
-            return Ok(());
+        if let Some(owners) = token_owners(self.source).await? {
+            let mut cause = "the source gives out such tokens, and none is valid here".to_owned();
+            if !owners.is_empty() {
+                cause += &format!("; their owners include {}", list_some(owners));
+            }
+            let next = "create new ones here for their holders";
+            self.name("users", ["delegation tokens"], &cause, next);
         }
 
-        // The source lists only the tokens that the operator may see, and none without a login. So
-        // the key alone is a reason to speak up.
-        let request = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
-        let tokens = self.source.ask(&request).await?.tokens;
-        let owners = BTreeSet::from_iter(tokens.into_iter().map(|token| token.principal_name));
-        let mut cause = "the source gives out such tokens, and none is valid here".to_owned();
-        if !owners.is_empty() {
-            cause += &format!("; their owners include {}", list_some(owners));
-        }
-        self.name("users", ["delegation tokens"], &cause, "create new ones here for their holders");
+        let owners_here = token_owners(self.destination).await?.unwrap_or_default();
+        let cause = "these users have delegation tokens that are valid only here";
+        let next = "expire those that are no longer wanted: vltava delegation-tokens --expire";
+        self.name("users", owners_here, cause, next);
         Ok(())
     }
 
@@ -198,17 +194,24 @@ impl Comparison<'_> {
         let at_source = registry(self.source).await?;
         let here = registry(self.destination).await?;
 
+        if at_source.subject_count() > 0 {
+            // `link check` compares registries only by their addresses, and may have had none.
+            self.findings
+                .retain(|finding| finding.level != Level::Unchecked || finding.place != "schemas");
+        }
+
+        let next = format!("set {SCHEMAS}=true on the link");
         if !self.order.terms.moves_schemas && at_source.subject_count() > 0 {
             let cause =
                 "it stays behind with its settings and modes, and goes on taking new schemas";
-            let next = format!("set {SCHEMAS}=true on the link");
             self.name("schemas", ["the source's schema registry"], cause, &next);
-            let cause = "this cluster's registry lacks versions of these subjects";
-            self.name("schemas", at_source.incomplete_in(&here), cause, &next);
         }
+        let cause = "this cluster's registry lacks versions of these subjects, or has other schemas \
+                     under their ids";
+        self.name("schemas", at_source.incomplete_in(&here), cause, &next);
 
-        let cause =
-            "this cluster's registry has versions or aliases of these that the source's lacks";
+        let cause = "this cluster's registry has versions or aliases of these that the source's lacks, \
+                     and the reverse link may copy them there";
         let next =
             "delete those that have been deleted for good at the source: vltava schemas delete";
         self.name("schemas", here.missing_in(&at_source), cause, next);
@@ -262,6 +265,21 @@ impl Comparison<'_> {
     }
 }
 
+/// The owners of a cluster's delegation tokens; `None` if it gives out none. A cluster lists only the
+/// tokens that the operator may see, and none without a login, so an empty list proves nothing.
+async fn token_owners(cluster: &mut Cluster) -> Result<Option<BTreeSet<String>>, ClientError> {
+    let id = cluster.node_ids().await?.first().copied().unwrap_or_default().to_string();
+    let key = Scope::Keys(&["delegation.token.secret.key"]);
+    let described = describe(cluster, BROKER, &id, key).await?;
+    if described.iter().all(|setting| setting.config_source == ConfigSource::Default.code()) {
+        return Ok(None);
+    }
+
+    let request = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
+    let tokens = cluster.ask(&request).await?.tokens;
+    Ok(Some(tokens.into_iter().map(|token| token.principal_name).collect()))
+}
+
 async fn share_groups(cluster: &mut Cluster) -> Result<BTreeSet<String>, ClientError> {
     let mut listed = groups::every_group(cluster).await?;
     listed.retain(|group| group.group_type.eq_ignore_ascii_case("share"));
@@ -275,7 +293,9 @@ async fn registry(cluster: &mut Cluster) -> Result<State, ClientError> {
 }
 
 /// Whether a broker of the cluster runs 0.4.0, which can switch, but carries less over.
-async fn has_first_switching_release(cluster: &mut Cluster) -> Result<bool, ClientError> {
+pub(super) async fn has_first_switching_release(
+    cluster: &mut Cluster,
+) -> Result<bool, ClientError> {
     for id in cluster.node_ids().await? {
         let mut request = describe_request(BROKER, [id], Scope::Keys(&["node.id"]));
         request.unknown_tags.push(tag::RELEASE, &[]);

@@ -22,11 +22,11 @@ use vltava_protocol::wire::messages::{
 
 const REFUSED: ErrorCode = ErrorCode::PolicyViolation;
 
-/// Whether clients feel the setting `key` of a resource of this type.
+/// Whether the setting `key` of a resource of this type is there only for clients to feel.
 fn is_felt(resource_type: i8, key: &str) -> bool {
     match resource_type {
         TOPIC => client_settings::is_of_topic(key),
-        BROKER => client_settings::is_of_broker(key),
+        BROKER => client_settings::is_of_broker(key) && !client_settings::is_safeguard(key),
         GROUP | CLIENT_METRICS => true,
         _ => false,
     }
@@ -64,7 +64,10 @@ impl Change<'_> {
         let is_harmless = |name: &str| {
             is_topic_of_nodes(name) || own_topics.contains(&name) || image.topics.id(name).is_some()
         };
-        if request.topics.iter().all(|topic| is_harmless(&topic.name)) {
+        // A broker asks the controller for these itself, and may have other names for them.
+        let session = &self.call.session;
+        let is_for_broker = session.is_on_controller_listener() && !session.is_forwarded();
+        if is_for_broker || request.topics.iter().all(|topic| is_harmless(&topic.name)) {
             return Ok(None);
         }
 
