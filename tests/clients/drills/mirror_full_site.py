@@ -71,7 +71,8 @@ class FullSite(Site):
         self.node.add_listener("LOCAL", port, port, "SASL_SSL")
         self.registry = Web(self.open_http("schema.registry.listener")[1], f"admin:{PASSWORD}")
         tiering = {key: value for key, value in EAGER.items() if "listener" not in key}
-        self.node.settings |= tiering | replicated(1) | self.store.properties()
+        # Both buckets have the same name, so only with a prefix does the mirror of a tiered topic keep its id.
+        self.node.settings |= tiering | replicated(1) | self.store.properties(prefix=f"{self.name}/")
         self.node.settings |= {
             "listener.name.local.scram-sha-256.sasl.jaas.config": jaas("scram"),
             "encryption.keys.location": self.keys,
