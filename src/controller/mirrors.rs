@@ -34,7 +34,7 @@ use vltava_metadata::{Image, mirrors, own_settings, records, support, switches};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::TABLE_RESOURCE;
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
-use vltava_protocol::extensions::setting;
+use vltava_protocol::extensions::{setting, tag};
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
 use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{
@@ -419,7 +419,10 @@ impl Machine {
         if request.validate_only {
             records.clear();
         }
-        let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
+        let mut response = IncrementalAlterConfigsResponse { responses, ..Default::default() };
+        if are_reports {
+            response.unknown_tags.push(tag::DECIDED_AT, &(self.next_offset - 1).to_be_bytes());
+        }
         Decision::atomic(records, response)
     }
 

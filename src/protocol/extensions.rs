@@ -94,6 +94,9 @@ pub mod tag {
     pub const ORIGIN: u32 = 30_407;
     /// DescribeLogDirs: asks what the tenants use, and has the answer ([`crate::tenants`]).
     pub const TENANTS: u32 = 30_408;
+    /// In the controller's response to a broker's reports on mirrors: the last offset of the metadata
+    /// log on which it has decided, as eight bytes.
+    pub const DECIDED_AT: u32 = 30_409;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

@@ -16,8 +16,9 @@ use super::{BATCH, Ended, Mirrored};
 use vltava_client::admin::settings::alter_request;
 use vltava_metadata::mirrors;
 use vltava_protocol::extensions::mirror_resource::REPORT;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::resource_with;
-use vltava_protocol::types::TopicId;
+use vltava_protocol::types::{Offset, TopicId};
 use vltava_requests::api::context::Context;
 
 /// How long the controller's confirmation is valid. Far less than it takes to replace the link coordinator.
@@ -29,6 +30,25 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn is_current(context: &Context, mirrored: &Mirrored) -> bool {
     let (topic, mirror) = mirrored;
     mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
+}
+
+/// Waits until this broker's metadata has all that the controller has now, and so all that earlier
+/// rounds of the sync of `link` have written.
+///
+/// A round that missed a recent copy of an ACL would not remove it with its original. It would even
+/// forget that it is a copy, and a link in the other direction would bring the ACL back.
+pub(super) async fn catch_up(context: &Context, link: &str) -> Ended {
+    let catching_up = async {
+        // A report without entries changes nothing.
+        let request = alter_request(vec![resource_with::<&str>((REPORT, link), "copies", [])]);
+        let response = context.controller.send(request).await.ok()?;
+        // A controller of an earlier release does not tell its offset.
+        let Some(bytes) = response.unknown_tags.get(tag::DECIDED_AT) else { return Some(()) };
+        let offset = Offset::from_be_bytes(bytes.try_into().ok()?);
+        context.shown.subscribe().wait_for(|shown| *shown >= offset).await.ok().map(drop)
+    };
+    let caught_up = timeout(CONFIRM_TIMEOUT, catching_up).await.ok().flatten();
+    caught_up.ok_or_else(|| "This broker's metadata is not known to be up to date.".to_owned())
 }
 
 /// The controller's confirmations during one sync round.

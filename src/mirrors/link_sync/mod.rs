@@ -512,6 +512,18 @@ impl<'a> LinkSync<'a> {
 
     /// Runs one part of a sync round.
     async fn copy(&self, part: Part, round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
+        // Some parts compare the source with this broker's metadata.
+        let needs_fresh_metadata = match (part, round.occasion) {
+            // A failover has no time to wait.
+            (_, RoundReason::FailOver) => false,
+            // An error here would skip the check that a graceful stop loses no masked fields.
+            (Part::Settings, RoundReason::GracefulStop) => false,
+            _ => matches!(part, Part::Settings | Part::Acls | Part::Quotas),
+        };
+        if needs_fresh_metadata {
+            fence::catch_up(self.context, &self.link.name).await?;
+        }
+
         match part {
             Part::Groups => {
                 let running: Vec<_> =
