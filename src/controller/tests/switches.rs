@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use super::mirrors::{ID, ask, start};
-use crate::switches::check_new_topic;
+use crate::switches::{check_new_topic, end_redirection};
 use vltava_client::identity;
 use vltava_config::Config;
 use vltava_metadata::{mirrors, support, switches};
@@ -243,4 +243,28 @@ fn a_failover_fences_only_the_topic_that_it_has_mirrored() {
         assert_eq!(ask(cluster, (TOPIC, "t"), "fence", &entries), ACCEPTED);
         assert_eq!(is_fenced(cluster), is_meant);
     }
+}
+
+#[test]
+fn offsets_are_held_and_the_last_round_is_served_from_the_first_fence_on() {
+    let id = SwitchId { peer: PEER.to_owned(), serial: 1 };
+    let holds_and_serves = |cluster: &Cluster| {
+        let image = cluster.machine.image();
+        (switches::holds_offsets(image), switches::has_reached_fence(image, &id))
+    };
+
+    let cluster = &mut linked();
+    assert_eq!(holds_and_serves(cluster), (false, false));
+    assert_eq!(store(cluster, 1, Leaving), ACCEPTED);
+    assert_eq!(holds_and_serves(cluster), (false, false));
+    assert_eq!(fence(cluster, 1), ACCEPTED);
+    assert_eq!(holds_and_serves(cluster), (true, true));
+    assert_eq!(store(cluster, 1, Left), ACCEPTED);
+    assert_eq!(holds_and_serves(cluster), (true, true));
+
+    // A failover back to this cluster ends the redirection, and may leave a fence.
+    let ending = end_redirection(cluster.machine.image(), "east");
+    cluster.take(Vec::from_iter(ending));
+    assert!(is_fenced(cluster));
+    assert_eq!(holds_and_serves(cluster), (false, true));
 }
