@@ -13,7 +13,7 @@ use super::context::{Call, Context};
 use super::{forward, topic_rules};
 use vltava_controller::internal_topics::new_topic;
 use vltava_controller::requests::RequestContext;
-use vltava_metadata::{Image, switches};
+use vltava_metadata::Image;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicIdPartition, is_topic_of_nodes};
 use vltava_protocol::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
@@ -38,9 +38,10 @@ pub(crate) async fn create(
     mutations: Option<Arc<Mutations>>,
 ) -> HashMap<String, ErrorCode> {
     // After a switch to another cluster, no application would find the topic's records here.
-    let is_standby = switches::moved(&call.context.image()).is_some();
-    if is_standby && !names.iter().all(|name| is_topic_of_nodes(name)) {
-        return names.into_iter().map(|name| (name, ErrorCode::PolicyViolation)).collect();
+    if let Some(code) = super::standby::refusal_of_new_topics(&call.context.image())
+        && !names.iter().all(|name| is_topic_of_nodes(name))
+    {
+        return names.into_iter().map(|name| (name, code)).collect();
     }
 
     let ask = async |request: CreateTopicsRequest, request_context: RequestContext| {

@@ -19,6 +19,7 @@ use super::answer::Answer;
 use super::context::Call;
 use vltava_client::identity;
 use vltava_metadata::{Image, switches};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::mirrors::SYNC_CLIENT_PREFIX;
 use vltava_protocol::mirrors::switch::{Stage, SwitchId};
 use vltava_protocol::wire::api_key::ApiKey;
@@ -41,6 +42,17 @@ pub(super) fn is_behind_last_round(call: &Call) -> bool {
         return false;
     }
     !switches::has_reached_fence(&call.context.image(), &id)
+}
+
+/// The error for a client's new topic, if the clients are moving or have moved. During the switch it
+/// is one after which they try again.
+///
+/// The controller refuses new topics during the switch too, but not afterwards, when a standby may
+/// get topics on purpose. So a request must not be passed on to it while the switch could end.
+pub(super) fn refusal_of_new_topics(image: &Image) -> Option<ErrorCode> {
+    let (switch, _) = switches::notice_of_departure(image)?;
+    let is_under_way = switch.stage == Stage::Leaving;
+    Some(if is_under_way { ErrorCode::LeaderNotAvailable } else { ErrorCode::PolicyViolation })
 }
 
 /// Returns the refusal of the request in `reader`, or `None` if it is served.
@@ -89,13 +101,13 @@ fn first_refusing_stage(api: ApiKey, is_tool: bool) -> Option<Stage> {
         | ApiKey::AlterUserScramCredentials
         | ApiKey::CreateDelegationToken
         | ApiKey::RenewDelegationToken
+        | ApiKey::CreateTopics
         | ApiKey::DeleteTopics
         | ApiKey::DeleteRecords
         | ApiKey::AlterConfigs
         | ApiKey::IncrementalAlterConfigs => Some(Stage::Leaving),
-        // During the switch the controller decides: it has clients try a new topic again, and
-        // refuses new partitions once the topic is fenced.
-        ApiKey::CreateTopics | ApiKey::CreatePartitions => Some(Stage::Left),
+        // During the switch, the controller refuses new partitions once their topic is fenced.
+        ApiKey::CreatePartitions => Some(Stage::Left),
         ApiKey::OffsetCommit
         | ApiKey::OffsetDelete
         | ApiKey::DeleteGroups

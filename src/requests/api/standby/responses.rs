@@ -71,9 +71,10 @@ impl Change<'_> {
             return Ok(None);
         }
 
+        let code = super::refusal_of_new_topics(image).unwrap_or(REFUSED);
         let topics = request.topics.into_iter().map(|topic| CreatableTopicResult {
             name: topic.name,
-            error_code: REFUSED.code(),
+            error_code: code.code(),
             error_message: self.message(),
             ..Default::default()
         });
