@@ -345,9 +345,14 @@ fn branches_and_tags_hold_their_snapshots_for_their_own_times() {
 
 /// The columns of the fields of the last of these versions of a message, which numbers them by their position.
 fn columns_after(message: &str, versions: &[&str], is_of_0_3_0: bool) -> String {
-    let mut layout = Layout::default();
+    let messages = Vec::from_iter(versions.iter().map(|names| (message, *names)));
+    columns_of_last(Layout::default(), &messages, is_of_0_3_0)
+}
+
+/// Like [`columns_after`], for messages with names of their own, and a table that has `layout`.
+fn columns_of_last(mut layout: Layout, messages: &[(&str, &str)], is_of_0_3_0: bool) -> String {
     let mut sources = Default::default();
-    for names in versions {
+    for (message, names) in messages {
         let fields = (1..).zip(names.split(' ')).map(|(at, name)| format!("string {name} = {at};"));
         let text =
             format!("syntax = \"proto3\"; message {message} {{ {} }}", String::from_iter(fields));
@@ -377,6 +382,34 @@ fn a_number_of_protobuf_finds_only_a_field_that_was_renamed() {
         assert_eq!(columns_after("M", &["name phone", "name mobile"], is_old), "name phone");
         assert_eq!(columns_after("M", &["ID id", "ID id"], is_old), "ID_2 id");
     }
+}
+
+#[test]
+fn messages_of_protobuf_share_the_column_of_a_field_with_the_same_name() {
+    let columns = |messages: &[_]| columns_of_last(Layout::default(), messages, false);
+    let created = ("Created", "order item");
+    let paid = ("Paid", "amount order");
+
+    assert_eq!(columns(&[created, paid]), "amount order");
+    assert_eq!(columns(&[created, paid, created]), "order item");
+    // Each message still has its own numbers, by which a renamed field is found.
+    assert_eq!(columns(&[created, paid, ("Paid", "sum order")]), "amount order");
+    assert_eq!(columns(&[created, paid, ("Paid", "order sum")]), "order sum");
+    assert_eq!(columns(&[created, ("Paid", "order amount")]), "order amount");
+}
+
+#[test]
+fn a_message_keeps_the_column_that_an_earlier_release_has_given_it() {
+    // Up to 0.4.0, the second message has got a column of its own.
+    let member = |key: &str| Member {
+        keys: vec![key.to_owned()],
+        ..Member::named("order", Shape::Scalar(Scalar::String))
+    };
+    let (layout, _) = Layout::default().with(&[member("Created.order")]).unwrap();
+    let (layout, _) = layout.with(&[member("Paid.order")]).unwrap();
+
+    assert_eq!(columns_of_last(layout.clone(), &[("Paid", "order")], false), "order_2");
+    assert_eq!(columns_of_last(layout, &[("Shipped", "order")], false), "order");
 }
 
 #[test]

@@ -102,6 +102,9 @@ impl Layout {
 
         // Each of these compares a member with a column, both given by their index.
         let has_name = |member: usize, column: usize| members[member].name == fields[column].name;
+        let is_further = |member: usize, column: usize| {
+            is_further_column(&fields[column].name, &members[member].name)
+        };
         let has_key =
             |member: usize, column: usize| !column_keys[column].is_disjoint(&member_keys[member]);
         let has_number = |member: usize, column: usize| {
@@ -133,15 +136,22 @@ impl Layout {
             };
             let has_only_old_keys = has_key_with(&number_prefix) && !has_key_with(&name_prefix);
 
-            // A field whose type has changed has further columns, such as `name_2`. Their names
-            // differ from the field's, so they must have its number.
-            let is_further_column =
-                fields[column].name.rsplit_once('_').is_some_and(|(stem, end)| {
-                    stem == members[member].name && end.parse::<u16>().is_ok()
-                });
-            let is_same_field =
-                has_name(member, column) || (is_further_column && has_number(member, column));
+            // The name of a further column differs from the field's, so it must have its number.
+            let is_same_field = has_name(member, column)
+                || (is_further(member, column) && has_number(member, column));
             has_only_old_keys && is_same_field
+        });
+
+        // Then the column that a field of the same name has in another message. A topic may have
+        // several types of events, and a query for a field should find them all.
+        match_free_columns(&mut columns, fields, members, |member, column| {
+            let key_ending = key_of(&members[member], &format!(".{}", members[member].name));
+            let has_namesake = column_keys[column].iter().any(|key| key.ends_with(&key_ending));
+            // The writer's own members have no number.
+            let is_of_message = numbers[member].is_some();
+            is_of_message
+                && has_namesake
+                && (has_name(member, column) || is_further(member, column))
         });
 
         // Last, a renamed field is found by its number. That is safe only if the numbers are
@@ -193,12 +203,7 @@ impl Layout {
             });
             let field = &mut fields[column];
             sources.insert(field.id, position);
-            // A column remembers the Protobuf number only of the first member that it takes. It
-            // remembers the other keys of every member.
-            self.keys
-                .entry(field.id)
-                .or_insert_with(|| Keys::from_iter(number_key(member)))
-                .extend(keys_of(member));
+            remember(self.keys.entry(field.id).or_default(), member);
             self.extend_type(&mut field.kind, &member.shape, sources);
         }
     }
@@ -286,6 +291,23 @@ fn keys_of(member: &Member) -> Keys {
 /// The key for the number of a Protobuf field.
 fn number_key(member: &Member) -> Option<String> {
     member.number.as_ref().map(|(message, number)| key_of(member, &format!("{message} {number}")))
+}
+
+/// Adds a member to the `keys` of its column. Of each Protobuf message, a column remembers only the
+/// first number, so that a later change of the number shows.
+fn remember(keys: &mut Keys, member: &Member) {
+    if let Some((message, _)) = &member.number {
+        let number_prefix = format!("{message} ");
+        if !keys.iter().any(|key| key.starts_with(&number_prefix)) {
+            keys.extend(number_key(member));
+        }
+    }
+    keys.extend(keys_of(member));
+}
+
+/// Whether a column is one such as `price_2`, which the field `price` gets when its type changes.
+fn is_further_column(column: &str, field: &str) -> bool {
+    column.rsplit_once('_').is_some_and(|(stem, end)| stem == field && end.parse::<u16>().is_ok())
 }
 
 /// Whether a message has a name that Connect's converter or Debezium gives.
