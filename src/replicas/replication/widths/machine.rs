@@ -29,8 +29,9 @@ const BYTES_PER_S_PER_FETCHER: u64 = 16 << 20;
 const BYTES_PER_APPEND: u64 = 16 << 10;
 /// The most fetchers that a broker chooses for one leader.
 const WIDTH_MAX: usize = 8;
-/// How long half of the fetchers must have been enough before the others are stopped.
-const NARROW_AFTER_MS: Millis = 60_000;
+/// How long fewer fetchers must have been enough before the others are stopped. This is short, because
+/// fetchers are not free: with more of them, each request carries fewer records.
+const NARROW_AFTER_MS: Millis = 10_000;
 /// How long the fetchers may take for a check.
 const CHECK_MAX_MS: Millis = 5_000;
 /// How long a leader gets no more fetchers after it has refused one.
@@ -108,12 +109,25 @@ struct Leader {
     wanted: usize,
     /// When more than half of that width was last needed.
     needed_at: Millis,
+    /// The greatest width that was needed since then.
+    needed_since: usize,
     /// The width must not grow before this time.
     refused_until: Millis,
     change: Option<Change>,
 }
 
 impl Leader {
+    /// A leader that has not sent anything yet.
+    const fn new(now: Millis) -> Self {
+        Self { wanted: 1, needed_at: now, needed_since: 1, refused_until: now, change: None }
+    }
+
+    /// Begins to watch anew whether fewer fetchers are enough.
+    const fn watch_from(&mut self, now: Millis) {
+        self.needed_at = now;
+        self.needed_since = 1;
+    }
+
     /// Goes back to `width` fetchers, and stays there for a while.
     fn hold_at(&mut self, width: usize, now: Millis) {
         self.wanted = width.max(1);
@@ -147,15 +161,19 @@ impl Widths {
         let needed = traffic.width(period_ms).min(width_max);
 
         if needed >= before {
-            leader.needed_at = now;
+            leader.watch_from(now);
+        } else {
+            leader.needed_since = leader.needed_since.max(needed);
         }
+
         if traffic.is_refused {
             leader.hold_at(before / 2, now);
         } else if needed > before && now >= leader.refused_until {
             leader.wanted = needed;
         } else if before > width_max || now - leader.needed_at >= NARROW_AFTER_MS {
-            leader.wanted = before / 2;
-            leader.needed_at = now;
+            // After a refusal the width may be below what was needed, and must not grow here.
+            leader.wanted = leader.needed_since.min(before).min(width_max);
+            leader.watch_from(now);
         }
         leader.wanted != before
     }
@@ -208,8 +226,7 @@ impl Widths {
         self.leaders.retain(|id, _| plan.spread(*id).is_some());
         let mut late = Vec::new();
         for (id, spread) in plan.spreads() {
-            let new = Leader { wanted: 1, needed_at: now, refused_until: now, change: None };
-            let leader = self.leaders.entry(id).or_insert(new);
+            let leader = self.leaders.entry(id).or_insert(Leader::new(now));
 
             // End the present step, if it can end.
             let mut tried = None;

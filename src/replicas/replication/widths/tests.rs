@@ -108,12 +108,28 @@ impl Follower {
 }
 
 #[test]
-fn the_width_grows_at_once_and_shrinks_slowly() {
+fn the_width_grows_at_once_and_shrinks_soon_after_a_burst() {
     let mut follower = Follower::new();
     assert_eq!(follower.run(100, Traffic { bytes: 1 << 20, appends: 100, ..IDLE }), 1);
     assert_eq!(follower.run(1, FLOOD), 4);
-    assert_eq!([59, 1, 60, 600].map(|seconds| follower.run(seconds, IDLE)), [4, 2, 1, 1]);
+    assert_eq!([9, 1, 600].map(|seconds| follower.run(seconds, IDLE)), [4, 1, 1]);
     assert_eq!(follower.run(1, Traffic { appends: 50_000, ..IDLE }), 4);
+}
+
+#[test]
+fn the_width_shrinks_only_to_the_most_that_was_needed_lately() {
+    let for_two = Traffic { bytes: 24 << 20, ..IDLE };
+    let mut follower = Follower::new();
+
+    // Bursts with short pauses keep their fetchers.
+    for _ in 0..5 {
+        assert_eq!(follower.run(1, FLOOD), 4);
+        assert_eq!(follower.run(9, IDLE), 4);
+    }
+
+    assert_eq!(follower.run(1, FLOOD), 4);
+    assert_eq!(follower.run(1, for_two), 4);
+    assert_eq!([9, 9, 1].map(|seconds| follower.run(seconds, IDLE)), [2, 2, 1]);
 }
 
 #[test]
