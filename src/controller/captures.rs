@@ -2,7 +2,7 @@
 
 use crate::mirrors::{entry_record, invalid, policy_violation};
 use crate::names;
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, resource_response};
 use vltava_config::Config;
 use vltava_metadata::{Image, captures, support, switches};
 use vltava_protocol::captures::Change;
@@ -13,8 +13,7 @@ use vltava_protocol::mirrors::entry_of;
 use vltava_protocol::mirrors::link::OWNER;
 use vltava_protocol::types::CAPTURES_TOPIC;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    AlterConfigsResource, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use vltava_raft::events::VersionedRecord;
 
@@ -26,14 +25,7 @@ pub(crate) fn alter(
     resource: &AlterConfigsResource,
 ) -> Decision<IncrementalAlterConfigsResponse> {
     let decided = decide(image, config, request, resource);
-    let (error_code, error_message) = code_and_message(&decided.clone().map(drop));
-    let responses = vec![AlterConfigsResourceResponse {
-        error_code,
-        error_message,
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-        ..Default::default()
-    }];
+    let responses = vec![resource_response(resource, &decided.clone().map(drop))];
 
     let records = if request.validate_only { None } else { decided.ok().flatten() };
     let response = IncrementalAlterConfigsResponse { responses, ..Default::default() };

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use crate::configs;
 use crate::machine::Machine;
 use crate::mirror_links::{decide_link, store_copy_origins, store_fingerprint};
-use crate::requests::{Decision, code_and_message, take_records};
+use crate::requests::{Decision, resource_response, take_records};
 use crate::tenants::{self, TenantUsage};
 use vltava_metadata::configs::ResourceType;
 use vltava_metadata::features::ELR_VERSION;
@@ -44,8 +44,8 @@ use vltava_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, is_topic
 use vltava_protocol::wire::messages::create_partitions::CreatePartitionsTopic;
 use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_quotas::Permits;
@@ -411,15 +411,7 @@ impl Machine {
                 self.decide_mirror(resource, permits)
             };
 
-            let (error_code, error_message) =
-                code_and_message(&take_records(decided, &mut records));
-            responses.push(AlterConfigsResourceResponse {
-                error_code,
-                error_message,
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                ..Default::default()
-            });
+            responses.push(resource_response(resource, &take_records(decided, &mut records)));
         }
 
         if request.validate_only {

@@ -52,7 +52,8 @@ use vltava_protocol::wire::messages::expire_delegation_token::{
     ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
 };
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
 };
 use vltava_protocol::wire::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
@@ -243,5 +244,20 @@ pub(crate) fn code_and_message(result: &Result<(), ApiError>) -> (i16, Option<St
     match result {
         Ok(()) => (ErrorCode::None.code(), None),
         Err(error) => (error.code.code(), error.message.clone()),
+    }
+}
+
+/// The part of a response to IncrementalAlterConfigs that gives the `result` for one `resource`.
+pub(crate) fn resource_response(
+    resource: &AlterConfigsResource,
+    result: &Result<(), ApiError>,
+) -> AlterConfigsResourceResponse {
+    let (error_code, error_message) = code_and_message(result);
+    AlterConfigsResourceResponse {
+        error_code,
+        error_message,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
     }
 }

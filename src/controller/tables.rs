@@ -4,7 +4,7 @@
 //! The table's *entry* in the metadata points to its current metadata file. A commit *swaps* that
 //! entry, as a compare-and-set.
 
-use crate::requests::{Decision, code_and_message};
+use crate::requests::{Decision, resource_response};
 use crate::topic_configs::topic_change;
 use vltava_config::{Config, LogConfig};
 use vltava_metadata::configs::ConfigMap;
@@ -18,7 +18,7 @@ use vltava_protocol::json::encode;
 use vltava_protocol::tables::{Entry, METADATA_ENDING, swapped};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
+    AlterConfigsResource, IncrementalAlterConfigsResponse,
 };
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_raft::events::VersionedRecord;
@@ -31,14 +31,7 @@ pub(crate) fn swap(
 ) -> Decision<IncrementalAlterConfigsResponse> {
     let decided =
         swap_record(image, resource).map_err(|why| ApiError::new(ErrorCode::InvalidRequest, why));
-    let (error_code, error_message) = code_and_message(&decided.clone().map(drop));
-    let responses = vec![AlterConfigsResourceResponse {
-        error_code,
-        error_message,
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-        ..Default::default()
-    }];
+    let responses = vec![resource_response(resource, &decided.clone().map(drop))];
     let records = if validate_only { Vec::new() } else { decided.into_iter().collect() };
     Decision::atomic(records, IncrementalAlterConfigsResponse { responses, ..Default::default() })
 }
