@@ -26,9 +26,11 @@ pub(super) fn array(text: &str) -> Option<Vec<Option<String>>> {
 pub(super) fn hstore(mut text: &str, is_map: bool) -> Option<Datum<'static>> {
     let mut pairs = Vec::new();
     while !text.is_empty() && pairs.len() < ELEMENTS_MAX {
-        let key = take_element(&mut text)??;
+        // A value may be null, but a key may not.
+        let key = take_element(&mut text).flatten()?;
         text = text.strip_prefix("=>")?;
-        pairs.push((key, take_element(&mut text)?));
+        let value = take_element(&mut text)?;
+        pairs.push((key, value));
         text = text.trim_start_matches([',', ' ']);
     }
     if !text.is_empty() {
