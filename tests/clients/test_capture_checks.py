@@ -249,18 +249,40 @@ def test_an_erased_person_does_not_come_back_unnoticed(capture: Capture, tmp_pat
     until("the table says so", lambda: warning in capture.node.tables())
 
 
-def test_keys_are_shown_only_to_readers_of_the_topic(server: Postgres, tmp_path: Path) -> None:
-    database = Database(server, "guarded")
-    database.prepare()
-    settings: dict[str, Any] = {
+def settings_for_captures(server: Postgres) -> dict[str, Any]:
+    return {
         "capture.allowed.hosts": f"127.0.0.1:{server.port}",
         "transaction.state.log.replication.factor": 1,
         "transaction.state.log.min.isr": 1,
         "transaction.state.log.num.partitions": 1,
     }
+
+
+def test_a_table_that_gets_only_approved_fields_is_left_out_by_name(server: Postgres, tmp_path: Path) -> None:
+    database = Database(server, "approved")
+    database.prepare()
+    (tmp_path / "lake").mkdir()
+    tables: dict[str, Any] = {"iceberg.location": tmp_path / "lake", "iceberg.commit.interval.ms": 200}
+    check = ["captures", "--capture", database.name, "--verify", "--json"]
+
+    with AccessNode(tmp_path, **settings_for_captures(server) | tables) as node:
+        as_user(node, "admin", *database.creation("--iceberg"))
+        assert not json.loads(as_user(node, "admin", *check))["skipped"]
+
+        masks = "masked.tags=PII,masked.except=value.op"
+        as_user(node, "admin", "configs", "--alter", "--topic", database.topic(), "--add-config", masks)
+        database.change_unnoticed(*THREE_FAULTS)
+        result = json.loads(as_user(node, "admin", *check, code=FAILED).splitlines()[0])
+        assert result["skipped"] == ["public.orders: its Iceberg table, which has masked keys"]
+        assert differences(result) == {"topic": THEIR_KEYS}
+
+
+def test_keys_are_shown_only_to_readers_of_the_topic(server: Postgres, tmp_path: Path) -> None:
+    database = Database(server, "guarded")
+    database.prepare()
     check = ["captures", "--capture", database.name, "--verify"]
 
-    with AccessNode(tmp_path, **settings) as node:
+    with AccessNode(tmp_path, **settings_for_captures(server)) as node:
         as_user(node, "admin", *database.creation("--format", "json"))
         as_user(node, "admin", *check)
         database.change_unnoticed(*THREE_FAULTS)
