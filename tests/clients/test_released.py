@@ -15,6 +15,7 @@ from confluent_kafka.admin import AdminClient
 
 from support import (
     released_applied,
+    released_capture,
     released_cluster,
     released_commands,
     released_data,
@@ -27,6 +28,7 @@ from support import (
     released_switch,
     released_tables,
 )
+from support.record_release import pack
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
@@ -196,3 +198,10 @@ def test_apply_finds_no_drift_and_prunes_only_what_each_owner_has_applied(name: 
 @pytest.mark.parametrize("name", releases_with(released_removals.ARCHIVE))
 def test_logs_remember_their_removed_tombstones_and_missing_segments(name: str, tmp_path: Path) -> None:
     released_removals.check(RELEASES / name, tmp_path)
+
+
+def test_a_capture_goes_on_from_its_position_with_the_same_keys(tmp_path: Path) -> None:
+    """No recorded release has captures, so today's program writes the archive."""
+    released_capture.write(tmp_path / "written")
+    pack(tmp_path / "written", released_capture.PARTS, tmp_path / released_capture.ARCHIVE)
+    released_capture.check(tmp_path, tmp_path / "opened")

@@ -15,7 +15,7 @@ from support.access import PLAIN, AccessNode
 from support.dev_lake import Dev
 from support.node import until
 from support.postgres import Postgres
-from support.web import tool
+from support.web import Web, tool
 
 PASSWORD = "open-sesame-7141"
 POSITIONS = "__vltava_captures"
@@ -142,12 +142,33 @@ class Database:
         }
 
 
+class Decoder:
+    """Decodes keys and values, with the schemas of a registry."""
+
+    def __init__(self, registry: Web) -> None:
+        self.registry = registry
+        self.schemas: dict[int, Any] = {}
+
+    def decode(self, data: bytes | None) -> Any:
+        """Reads Avro, or JSON with or without its schema."""
+        if data is None:
+            return None
+        if data.startswith(b"{"):
+            decoded = json.loads(data)
+            return decoded.get("payload", decoded)
+
+        id_ = int.from_bytes(data[:AVRO_PREFIX_BYTES])
+        if id_ not in self.schemas:
+            text = self.registry.ok("GET", f"/schemas/ids/{id_}")["schema"]
+            self.schemas[id_] = fastavro.parse_schema(json.loads(text))
+        return fastavro.schemaless_reader(io.BytesIO(data[AVRO_PREFIX_BYTES:]), self.schemas[id_])
+
+
 class Capture:
     """The capture of a database on a node. It does not exist before `create`."""
 
     def __init__(self, node: Dev, database: Database) -> None:
         self.node, self.database, self.name = node, database, database.name
-        self.schemas: dict[int, Any] = {}
 
     def tool(self, *arguments: object, code: int | None = 0) -> str:
         return run(self.node.address, *arguments, code=code)
@@ -183,23 +204,11 @@ class Capture:
         if self.status():
             self.command("--delete", "--execute")
 
-    def decode(self, data: bytes | None) -> Any:
-        """Reads Avro, or JSON with or without its schema."""
-        if data is None:
-            return None
-        if data.startswith(b"{"):
-            decoded = json.loads(data)
-            return decoded.get("payload", decoded)
-
-        id_ = int.from_bytes(data[:AVRO_PREFIX_BYTES])
-        if id_ not in self.schemas:
-            text = self.node.web.ok("GET", f"/schemas/ids/{id_}")["schema"]
-            self.schemas[id_] = fastavro.parse_schema(json.loads(text))
-        return fastavro.schemaless_reader(io.BytesIO(data[AVRO_PREFIX_BYTES:]), self.schemas[id_])
-
     def records(self, table: str = "orders") -> list[Record]:
         stored = committed_records(self.node.address, self.database.topic(table))
-        return [Record(self.decode(key), self.decode(value)) for key, value in stored]
+        # The registry has another port after each start of the node.
+        decode = Decoder(self.node.web).decode
+        return [Record(decode(key), decode(value)) for key, value in stored]
 
     def operations(self, table: str = "orders") -> list[tuple[str, int]]:
         """The `op` and the id of each record."""

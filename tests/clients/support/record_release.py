@@ -12,6 +12,7 @@ from pathlib import Path
 
 from support import (
     released_applied,
+    released_capture,
     released_cluster,
     released_commands,
     released_data,
@@ -55,6 +56,7 @@ SELF_CHECKING = [
     released_switch,
     released_applied,
     released_removals,
+    released_capture,
 ]
 
 

@@ -27,7 +27,10 @@ MONITORING = ["/metrics", "/status", "/status?format=text", "/status?format=json
 # Calls that would change something get no fields: status 400 shows that they exist.
 WITHOUT_FIELDS = """cluster disks actors topics groups counters acls users transactions topic-create topic-delete
 topic-extend configs-alter message-send group-reset group-delete acl-create acl-delete user-set user-delete
-transaction-abort login"""
+transaction-abort login troubles health reassignments healer undo-window topic-empty message-send-again message-schemas
+dead-letter-queues dead-letter-spans dead-letter-step schemas acl-preset tenants quotas quota-alter tables captures
+transaction-end acts act-undo mirrors mirror-change events history masks permissions topic-details group-why
+group-details"""
 CALLS: dict[str, Fields] = {
     **{name: {} for name in WITHOUT_FIELDS.split()},
     "topic": {"topic": "plain"},
