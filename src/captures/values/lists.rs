@@ -22,10 +22,34 @@ pub(super) fn array(text: &str) -> Option<Vec<Option<String>>> {
     }
 }
 
-/// Converts pairs such as `"a"=>"1", "b"=>NULL` to a map, or to the text of an object of JSON.
-pub(super) fn hstore(mut text: &str, is_map: bool) -> Option<Datum<'static>> {
+/// Converts the text of an `hstore` to a map, or to the text of an object of JSON.
+pub(super) fn hstore(text: &str, is_map: bool) -> Option<Datum<'static>> {
+    let pairs = pairs(text)?;
+    if !is_map {
+        let object = serde_json::Value::from_iter(pairs);
+        return Some(Datum::Text(object.to_string().into()));
+    }
+
+    let mut entries = Vec::new();
+    for (key, value) in pairs {
+        let datum = match value {
+            Some(text) => Datum::Text(text.into()),
+            None => Datum::Null,
+        };
+        entries.push((key, datum));
+    }
+    Some(Datum::Map(entries))
+}
+
+/// The keys and values of a text such as `"a"=>"1", "b"=>NULL`. Returns `None` if the text is
+/// malformed, or has too many pairs.
+fn pairs(mut text: &str) -> Option<Vec<(String, Option<String>)>> {
     let mut pairs = Vec::new();
-    while !text.is_empty() && pairs.len() < ELEMENTS_MAX {
+    while !text.is_empty() {
+        if pairs.len() == ELEMENTS_MAX {
+            return None;
+        }
+
         // A value may be null, but a key may not.
         let key = take_element(&mut text).flatten()?;
         text = text.strip_prefix("=>")?;
@@ -33,25 +57,15 @@ pub(super) fn hstore(mut text: &str, is_map: bool) -> Option<Datum<'static>> {
         pairs.push((key, value));
         text = text.trim_start_matches([',', ' ']);
     }
-    if !text.is_empty() {
-        return None;
-    }
-
-    if is_map {
-        let datum =
-            |value: Option<String>| value.map_or(Datum::Null, |text| Datum::Text(text.into()));
-        return Some(Datum::Map(
-            pairs.into_iter().map(|(key, value)| (key, datum(value))).collect(),
-        ));
-    }
-    let object = serde_json::Value::from_iter(pairs);
-    Some(Datum::Text(object.to_string().into()))
+    Some(pairs)
 }
 
-/// Takes one element off the beginning of `text`. The inner `None` is a null.
+/// Takes one element off the beginning of `text`. Returns `Some(None)` for a null, and `None` if a
+/// quoted element has no end.
 fn take_element(text: &mut &str) -> Option<Option<String>> {
     let Some(quoted) = text.strip_prefix('"') else {
-        let (element, rest) = text.split_at(text.find([',', '}']).unwrap_or(text.len()));
+        let end = text.find([',', '}']).unwrap_or(text.len());
+        let (element, rest) = text.split_at(end);
         *text = rest;
         return Some((element != "NULL").then(|| element.to_owned()));
     };
