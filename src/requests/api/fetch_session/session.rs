@@ -293,7 +293,10 @@ impl Session {
             }
             // The response includes a partition that has changed for the client, unless its log is
             // still being opened (`!is_known`).
-            included.push(outcome.is_known && partition.record_outcome(outcome));
+            let is_included = outcome.is_known
+                && (partition.record_outcome(outcome)
+                    || (self.privileged && partition.starts_before(outcome)));
+            included.push(is_included);
         }
         included
     }
@@ -312,6 +315,12 @@ impl SessionPartition {
         self.log_start_offset = outcome.log_start_offset;
         self.error = outcome.error;
         changed
+    }
+
+    /// Whether a follower's log starts before its leader's. Such a follower is told the start again:
+    /// it may have dropped the response that had it, and might otherwise never become in sync.
+    fn starts_before(&self, outcome: &Outcome) -> bool {
+        (0..outcome.log_start_offset).contains(&self.wanted.log_start_offset)
     }
 }
 

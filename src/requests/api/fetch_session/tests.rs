@@ -102,6 +102,25 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
 }
 
 #[test]
+fn a_follower_is_told_the_log_start_offset_until_it_has_moved_its_own() {
+    // Some consumers send 0 as their log start offset, which means nothing.
+    for from_follower in [true, false] {
+        let mut sessions = Shard::new(10, 1_000, next_id);
+        let mut fetch = |id, epoch, log_start_offset| {
+            let request = SessionRequest { from_follower, ..request(id, epoch) };
+            let wanted = vec![Wanted { log_start_offset, ..wanted(0, 9) }];
+            let mut plan = sessions.begin(request, wanted, &[], &any(), 0).unwrap();
+            let outcome = Outcome { log_start_offset: 5, ..outcome(0, 9) };
+            sessions.finish(&mut plan, request, &[outcome], 0)
+        };
+
+        let (id, _) = fetch(0, 0, 0);
+        assert_eq!(fetch(id, 1, 0).1, [from_follower]);
+        assert_eq!(fetch(id, 2, 5).1, [false]);
+    }
+}
+
+#[test]
 fn a_session_includes_only_changed_partitions() {
     let mut sessions = Shard::new(10, 1_000, next_id);
     let first = request(0, 0);
