@@ -1,7 +1,8 @@
 //! Lets a client that deletes records wait until the followers have deleted them too.
 //!
 //! The leader deletes at once, and the followers when they hear of it with their next fetch. A follower that is elected
-//! before that would serve the records again.
+//! before that would serve the records again. The client does not wait for a follower that is down. That one deletes
+//! the records when it returns, and does not join the in-sync replicas before.
 
 use std::sync::Arc;
 
@@ -28,6 +29,15 @@ impl Replica {
         let log_dir = self.log_dir();
         let stored = self.device().run(move || logs.store_starts(log_dir)).await;
         stored.ok().and_then(Result::ok).ok_or(ErrorCode::KafkaStorageError)
+    }
+
+    /// Whether a command has deleted records that a follower still has, whose log begins at
+    /// `follower_start`. The requests of old versions do not tell that offset, and have −1.
+    pub(super) fn has_deleted_after(&self, follower_start: Offset) -> bool {
+        let removals = self.shared_view().removals();
+        // A follower moves its start only as far as this log has a reason for its own.
+        let deleted_to = removals.ordered_start.min(removals.explained_start);
+        (0..deleted_to).contains(&follower_start)
     }
 
     /// Waits until no replica on a live node has records before `offset`, which this leader has

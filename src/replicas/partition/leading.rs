@@ -53,9 +53,12 @@ impl Replica {
         // Skip a gap at the log's end: no batch would take the follower across it, so the follower would never be in
         // sync.
         let log_end = self.shared_view().behind_gap(progress.log_end);
-        let progress = &Progress { log_end, ..*progress };
         let (proposes, can_commit) = {
             let mut machine = self.machine.lock();
+            // This is checked under the lock, so that a deletion is either seen here, or sees the
+            // proposal and waits for the follower.
+            let is_eligible = progress.is_eligible && !self.has_deleted_after(progress.log_start);
+            let progress = &Progress { log_end, is_eligible, ..*progress };
             let proposes = machine.fetched(progress, now)?;
             (proposes, machine.can_commit(self.shared_view().log_end_offset(), now, limits))
         };

@@ -51,7 +51,8 @@ pub struct Progress {
     pub leader_epoch: LeaderEpoch,
     /// The end of this leader's log when the fetch was read.
     pub leader_end: Offset,
-    /// Whether the metadata lets the follower be in sync: registered with this epoch, unfenced, not shutting down.
+    /// Whether the follower is allowed to be in sync: its broker is registered with this epoch, unfenced and not
+    /// shutting down. [`super::replica::Replica::follower_fetched`] also demands that it has no deleted records.
     pub is_eligible: bool,
     /// The fetch session of the request.
     pub session: SessionPlace,
@@ -394,7 +395,6 @@ impl Machine {
         let has_committed_records = follower.log_end >= begun.high_watermark;
         let has_reached_epoch = follower.log_end >= begun.epoch_start;
 
-        // A follower is eligible if its broker is registered, unfenced and not shutting down.
         if !is_in_sync && follower.is_eligible && has_committed_records && has_reached_epoch {
             // The follower may lack uncommitted records, and gets the usual time to fetch them.
             follower.caught_up = now;
@@ -622,13 +622,15 @@ impl Machine {
         followers.into_iter().map(|follower| follower.id).collect()
     }
 
-    /// The lowest log start offset among this leader, whose log begins at `log_start`, and the followers on live nodes.
+    /// The lowest log start offset among this leader, whose log begins at `log_start`, and the followers that are on
+    /// live nodes or may be in sync.
     pub(super) fn low_watermark(
         &self,
         log_start: Offset,
         is_alive: impl Fn(NodeId) -> bool,
     ) -> Offset {
-        let followers = self.followers.iter().filter(|follower| is_alive(follower.id));
+        let counts = |id| is_alive(id) || self.electable().any(|electable| electable == id);
+        let followers = self.followers.iter().filter(|follower| counts(follower.id));
         followers.map(|follower| follower.log_start).fold(log_start, Offset::min)
     }
 

@@ -6,8 +6,9 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// The follower fetches, and its log begins at `log_start`.
-fn follower_begins_at(replica: &Replica, log_start: Offset) {
+/// The follower fetches, and its log begins at `log_start`. True if the leader then proposes that
+/// it joins the in-sync replicas.
+fn follower_begins_at(replica: &Replica, log_start: Offset) -> bool {
     let progress = Progress {
         follower: 2,
         broker_epoch: -1,
@@ -19,7 +20,60 @@ fn follower_begins_at(replica: &Replica, log_start: Offset) {
         session: (0, 0),
         unanswered: 0,
     };
-    replica.follower_fetched(&progress, 0).expect("the node leads");
+    replica.follower_fetched(&progress, 0).expect("the node leads")
+}
+
+/// Takes the follower out of the in-sync replicas, as the controller does when its broker is down.
+fn leave_follower_out(replica: &Replica) {
+    let partition = PartitionRegistration {
+        replicas: vec![1, 2],
+        isr: vec![1],
+        leader: 1,
+        leader_epoch: 3,
+        partition_epoch: 1,
+        ..Default::default()
+    };
+    replica.update(1, 0, &partition);
+}
+
+/// Gives the leader ten committed records, and a follower that is not in sync.
+async fn lead_without_follower(replica: &Replica) {
+    leave_follower_out(replica);
+    replica.with_log(|log| write(log, 10, 0)).await.unwrap();
+    replica.request_commit();
+    until(|| replica.shared_view().high_watermark() == 10).await;
+}
+
+#[test]
+fn a_follower_that_was_away_deletes_the_records_before_it_is_in_sync() {
+    // The requests of old versions have no log start offset.
+    for reported_start in [5, -1] {
+        System::new().block_on(async {
+            let (replica, _top) = running().await;
+            lead_without_follower(&replica).await;
+            replica.with_log(|log| log.delete_records(5).unwrap()).await.unwrap();
+
+            assert!(!follower_begins_at(&replica, 0), "it might lead, and serve them");
+            assert!(follower_begins_at(&replica, reported_start));
+        });
+    }
+}
+
+#[test]
+fn a_deletion_waits_for_a_follower_that_is_about_to_be_in_sync() {
+    System::new().block_on(async {
+        let (replica, _top) = running().await;
+        lead_without_follower(&replica).await;
+        assert!(follower_begins_at(&replica, 0));
+        replica.with_log(|log| log.delete_records(5).unwrap()).await.unwrap();
+
+        // The metadata of this node do not show yet that the follower is back.
+        let is_alive = |_| false;
+        let in_vain = replica.until_deleted(5, Instant::now(), is_alive).await;
+        assert_eq!(in_vain, Err(ErrorCode::RequestTimedOut));
+        follower_begins_at(&replica, 5);
+        assert_eq!(replica.until_deleted(5, Instant::now(), is_alive).await, Ok(5));
+    });
 }
 
 #[test]
@@ -36,6 +90,7 @@ fn records_are_deleted_when_no_live_follower_has_them() {
         let within = |wait_ms| Instant::now() + Duration::from_millis(wait_ms);
         let in_vain = replica.until_deleted(5, within(20), |_| true).await;
         assert_eq!(in_vain, Err(ErrorCode::RequestTimedOut), "it might lead, and serve them");
+        leave_follower_out(&replica);
         assert_eq!(replica.until_deleted(5, within(0), |_| false).await, Ok(5), "it is down");
         let follower = replica.clone();
         let fetching = actix::spawn(async move {
