@@ -202,6 +202,10 @@ def test_a_broker_without_its_key_hands_over_and_keeps_its_log(tmp_path: Path) -
         shows(site, r"Isr: \d\s")
         assert "the master key orders is missing" in site.ready().tool("cluster status", 2)
         delete_records(site, 10)
+        # Broker 3 has missed the deletion, and takes over as soon as it is in sync.
+        keys[3].write_text(other + own)
+        shows(site, "Leader: 3")
+        assert count(site) == 190
         for file in keys.values():
             file.write_text(other + own)
         shows(site, ": well", "cluster status")
