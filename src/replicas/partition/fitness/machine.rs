@@ -69,6 +69,8 @@ pub(super) struct Facts {
     pub(super) yields: bool,
     /// Whether the metadata shows another replica with all committed records that could lead.
     pub(super) has_successor: bool,
+    /// How long the obstacle had lasted when that successor appeared.
+    pub(super) successor_since: Duration,
     /// Whether a write has failed just now.
     pub(super) fails_now: bool,
     /// How long a leader waits for a fetch from a successor. After that time a dead one would be fenced.
@@ -100,7 +102,12 @@ pub(super) fn decide(facts: Facts, hears_others: impl FnOnce() -> bool) -> Optio
         // A replica that can do a part of its work is better than no leader.
         Role::Leaderless => return (yields && obstacle.is_partial()).then_some(Step::ServeAgain),
         _ if lasted < delay || !facts.has_successor => false,
-        Role::Leader => hears_others() || lasted >= facts.patience.max(OTHERS_NOTICE),
+        // A successor that has just returned gets the whole time too. It may have missed a deletion
+        // of records, of which it learns only by fetching.
+        Role::Leader => {
+            let patience_ends = facts.successor_since + facts.patience;
+            hears_others() || lasted >= patience_ends.max(OTHERS_NOTICE)
+        }
         // A replica that has rejoined leaves again only if producers would wait for it.
         Role::InSync => !yields || !obstacle.is_partial() || facts.fails_now,
         Role::OutOfSync => !yields,
@@ -118,6 +125,7 @@ mod tests {
         role: Role::Leader,
         yields: false,
         has_successor: true,
+        successor_since: Duration::ZERO,
         fails_now: false,
         patience: Duration::from_secs(9),
     };
@@ -142,6 +150,15 @@ mod tests {
         assert_eq!(first_step(LEADER, true), Some((3, Step::Yield)));
         assert_eq!(first_step(LEADER, false), Some((9, Step::Yield)));
         assert_eq!(first_step(Facts { has_successor: false, ..LEADER }, true), None);
+    }
+
+    #[test]
+    fn a_leader_waits_for_the_fetch_of_a_successor_that_has_just_returned() {
+        let leader = Facts { successor_since: Duration::from_secs(20), ..LEADER };
+        assert_eq!(first_step(leader, false), Some((29, Step::Yield)));
+
+        let just_after = Facts { lasted: Duration::from_secs(21), ..leader };
+        assert_eq!(decide(just_after, || true), Some(Step::Yield));
     }
 
     #[test]

@@ -33,6 +33,8 @@ struct Trouble {
     /// How long the obstacle has lasted. Counted in checks, so that a pause of the whole process
     /// does not count.
     lasted: Duration,
+    /// The value of `lasted` at the last check that found no other replica that could lead.
+    successor_since: Duration,
     /// The partition's epoch when the replica last asked to leave the in-sync set.
     reported_partition_epoch: Option<i32>,
 }
@@ -110,12 +112,17 @@ impl Trouble {
         // Before a leader yields, it waits for a fetch that shows that a successor works, but at
         // most this long. It does not wait if its log is not open, since nobody can fetch then.
         let patience_ms = replica.open_view().map_or(0, |_| config.broker_session_timeout_ms());
+        let has_successor = has_successor(image, partition, me);
+        if !has_successor {
+            self.successor_since = self.lasted;
+        }
         let facts = Facts {
             obstacle,
             lasted: self.lasted,
             role: role(partition, me),
             yields: replica.status() == Status::Yielding,
-            has_successor: has_successor(image, partition, me),
+            has_successor,
+            successor_since: self.successor_since,
             fails_now: replica.fitness.has_failed_within(FAILING_MIN),
             patience: Duration::from_millis(patience_ms.unsigned_abs().into()),
         };
