@@ -7,7 +7,7 @@
   <version>1</version>
 
   <properties>
-    <vltava.version>0.5.0</vltava.version>
+    <vltava.version>0.6.0</vltava.version>
     <vltava.platform>linux-x64</vltava.platform>
     <spring-kafka.version>4.1.1</spring-kafka.version>
     <maven.compiler.release>17</maven.compiler.release>
