@@ -28,7 +28,6 @@ from support import (
     released_switch,
     released_tables,
 )
-from support.record_release import pack
 from support.released_cluster import DataCluster
 from support.released_data import DataNode
 from support.released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
@@ -200,8 +199,6 @@ def test_logs_remember_their_removed_tombstones_and_missing_segments(name: str, 
     released_removals.check(RELEASES / name, tmp_path)
 
 
-def test_a_capture_goes_on_from_its_position_with_the_same_keys(tmp_path: Path) -> None:
-    """No recorded release has captures, so today's program writes the archive."""
-    released_capture.write(tmp_path / "written")
-    pack(tmp_path / "written", released_capture.PARTS, tmp_path / released_capture.ARCHIVE)
-    released_capture.check(tmp_path, tmp_path / "opened")
+@pytest.mark.parametrize("name", releases_with(released_capture.ARCHIVE))
+def test_a_capture_goes_on_from_its_position_with_the_same_keys(name: str, tmp_path: Path) -> None:
+    released_capture.check(RELEASES / name, tmp_path)
