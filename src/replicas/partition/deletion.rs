@@ -1,8 +1,10 @@
 //! Lets a client that deletes records wait until the followers have deleted them too.
 //!
 //! The leader deletes at once, and the followers when they hear of it with their next fetch. A follower that is elected
-//! before that would serve the records again. The client does not wait for a follower that is down. That one deletes
-//! the records when it returns, and does not join the in-sync replicas before.
+//! before that would serve the records again.
+//!
+//! The client does not wait for a follower that is down. When that follower returns, it must delete
+//! the records before it may join the in-sync replicas.
 
 use std::sync::Arc;
 
@@ -31,9 +33,11 @@ impl Replica {
         stored.ok().and_then(Result::ok).ok_or(ErrorCode::KafkaStorageError)
     }
 
-    /// Whether a command has deleted records that a follower still has, whose log begins at
-    /// `follower_start`. The requests of old versions do not tell that offset, and have −1.
-    pub(super) fn has_deleted_after(&self, follower_start: Offset) -> bool {
+    /// Whether a follower still has records that a command has deleted from this leader's log.
+    ///
+    /// `follower_start` is the log start offset in the follower's fetch. Old versions of the request
+    /// lack that field, and give −1. The result is then `false`, or the follower could never join.
+    pub(super) fn follower_missed_deletion(&self, follower_start: Offset) -> bool {
         let removals = self.shared_view().removals();
         // A follower moves its start only as far as this log has a reason for its own.
         let deleted_to = removals.ordered_start.min(removals.explained_start);

@@ -55,9 +55,11 @@ impl Replica {
         let log_end = self.shared_view().behind_gap(progress.log_end);
         let (proposes, can_commit) = {
             let mut machine = self.machine.lock();
-            // This is checked under the lock, so that a deletion is either seen here, or sees the
-            // proposal and waits for the follower.
-            let is_eligible = progress.is_eligible && !self.has_deleted_after(progress.log_start);
+            // A follower that has missed a DeleteRecords must not become in sync yet. The lock orders
+            // this check and a deletion that runs now: either the check sees the new log start
+            // offset, or the deletion sees that the follower is about to join, and waits for it.
+            let missed_deletion = self.follower_missed_deletion(progress.log_start);
+            let is_eligible = progress.is_eligible && !missed_deletion;
             let progress = &Progress { log_end, is_eligible, ..*progress };
             let proposes = machine.fetched(progress, now)?;
             (proposes, machine.can_commit(self.shared_view().log_end_offset(), now, limits))

@@ -52,7 +52,7 @@ pub struct Progress {
     /// The end of this leader's log when the fetch was read.
     pub leader_end: Offset,
     /// Whether the follower is allowed to be in sync: its broker is registered with this epoch, unfenced and not
-    /// shutting down. [`super::replica::Replica::follower_fetched`] also demands that it has no deleted records.
+    /// shutting down. [`super::replica::Replica::follower_fetched`] clears this if it has missed a DeleteRecords.
     pub is_eligible: bool,
     /// The fetch session of the request.
     pub session: SessionPlace,
