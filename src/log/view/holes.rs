@@ -2,8 +2,8 @@
 //! has removed a segment file from its middle.
 //!
 //! Opening a log does not look for holes, because that would read every segment. A reader looks
-//! when it reaches the end of a segment, whose last batches it has just read. Compaction leaves
-//! holes too, so the caller asks only about logs that were never compacted.
+//! when it reaches the end of a segment, and the upkeep looks at the other segments. Compaction
+//! leaves holes too, so the caller asks only about logs that were never compacted.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ const WAIT: ErrorCode = ErrorCode::ReplicaNotAvailable;
 pub(super) struct Lacking {
     /// The last leader epoch in which the leader was seen to lack records that this replica has.
     better_than_leader_in: AtomicI32,
-    /// The first offset of the last hole that a reader has met; −1 if none has.
+    /// The first offset of the last hole that was found; −1 if none has.
     hole_start: AtomicI64,
     /// In a tiered log: the local start, if a leader has found no remote segment that reaches it.
     uncopied_before: AtomicI64,
@@ -181,6 +181,18 @@ impl Replica {
         if self.leads() && has_no_better { Ok(()) } else { Err(WAIT) }
     }
 
+    /// Looks for a hole that no reader has met, so that this replica yields and is repaired while
+    /// the others are still whole. Reads the end of each segment once in the life of the process.
+    pub(super) async fn look_for_hole(&self) {
+        // One segment at a time, because a long call would make the disk seem stuck.
+        for pair in self.shared_view().segments().windows(2) {
+            let offsets = pair[0].base_offset()..pair[1].base_offset();
+            if self.hole().is_some() || self.check_holes(offsets, false).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Runs [`PartitionView::check_ends`], on another thread if it has to wait for the disk.
     async fn check_ends(
         &self,
@@ -202,7 +214,7 @@ impl Replica {
         !is_or_was_compacted && !settings.is_mirrored && settings.mirrored_ends.is_none()
     }
 
-    /// The hole that a reader has met, as long as the log has it.
+    /// The hole that was found, as long as the log has it.
     pub fn hole(&self) -> Option<Range<Offset>> {
         let start = self.lacking.hole_start.load(SeqCst);
         if start < 0 {

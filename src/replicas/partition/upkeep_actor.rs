@@ -437,7 +437,11 @@ impl Round {
             }
         }
 
-        self.sync_log(replica, upkeep.flush).await
+        self.sync_log(replica, upkeep.flush).await?;
+        if self.tasks.contains(&Task::Retention) {
+            replica.look_for_hole().await;
+        }
+        Ok(())
     }
 
     /// Runs the sync that a log has `prepared`, if one is due.
