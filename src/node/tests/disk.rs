@@ -100,6 +100,47 @@ fn a_full_disk_is_reported_and_deletions_free_space_at_once() {
 }
 
 #[test]
+fn what_an_earlier_process_has_deleted_frees_a_full_disk_at_once() {
+    run(async {
+        // No regular check of retention comes in time, and no delay ends.
+        let hour = "3600000";
+        let config = config(&[
+            ("log.initial.task.delay.ms", hour),
+            ("log.segment.delete.delay.ms", hour),
+            ("undo.window.ms", "0"),
+        ]);
+        let files = formatted(&config);
+        let node = Node::start(config.clone(), environment(&files)).await;
+        let client = with_topic(&node).await;
+        for topic in ["emptied", "deleted"] {
+            client.create_topic(topic, 1).await;
+            client.append_value(topic, 0, "first").await;
+        }
+        client.send(&delete_records("emptied", 0, -1), 2).await.expect("answered");
+        let topic_names = vec!["deleted".to_owned()];
+        let request = DeleteTopicsRequest { topic_names, timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(client.send(&request, 5).await.expect("answered").responses[0].error_code, 0);
+        let has_deleted_dir = || {
+            let entries = files.list(Path::new("/data")).expect("it is there");
+            entries.iter().any(|entry| entry.name.ends_with("-delete"))
+        };
+        until(has_deleted_dir).await;
+        node.stop().await;
+
+        let node = Node::start(config, environment(&files)).await;
+        let has_segment =
+            || files.len(Path::new("/data/emptied-0/00000000000000000000.log")).is_ok();
+        assert!(has_deleted_dir() && has_segment());
+        files.set_capacity(Some(files.used() + (1 << 20)));
+        while node.try_append("topic", 0, &"x".repeat(50_000)).await.0 == ErrorCode::None {}
+        until(|| !has_deleted_dir()).await;
+        until(|| !has_segment()).await;
+        files.set_capacity(None);
+        node.stop().await;
+    });
+}
+
+#[test]
 fn one_record_does_not_keep_a_segment_of_deleted_ones_on_a_full_disk() {
     run(async {
         let config = config(&[]);

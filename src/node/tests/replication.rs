@@ -11,7 +11,9 @@ use super::requests::{CREATE, FETCH, PRODUCE, batch, create, fetch, produce, pro
 use super::split::Split;
 use crate::parts::Environment;
 use crate::redirection::REDIRECTION;
+use vltava_log::checkpoint::LOG_START_OFFSETS;
 use vltava_log::files::Files;
+use vltava_log::files::memory::MemoryFiles;
 use vltava_log::log_dir::CLEAN_SHUTDOWN;
 use vltava_network::transport::Transport;
 use vltava_network::transport::memory::Network;
@@ -269,20 +271,80 @@ fn a_broker_that_has_not_registered_keeps_the_epoch_of_its_last_clean_stop() {
     });
 }
 
+/// Starts two brokers that share the partition `t-0`. Returns the follower, and then the leader.
+async fn follower_and_leader(split: &Split, own: &[(&str, &str)]) -> [(Node, MemoryFiles); 2] {
+    let start = async |id| {
+        let (config, files) = split.format(id, own);
+        (Node::start(config, environment(&files)).await, files)
+    };
+    let mut brokers = [start("2").await, start("3").await];
+    let mut request = create("t", 1, &[("min.insync.replicas", "2")]);
+    request.topics[0].replication_factor = 2;
+    assert_eq!(brokers[0].0.answer(&request, CREATE).await.topics[0].error_code, 0);
+    until(|| brokers.iter().any(|(node, _)| leads(node, "t", 0))).await;
+    brokers.sort_by_key(|(node, _)| leads(node, "t", 0));
+    brokers
+}
+
+#[test]
+fn a_follower_yields_for_a_missing_segment_that_nobody_reads() {
+    run(async {
+        let (split, controller) = Split::start(&[]).await;
+        let own = [SMALL_SEGMENTS[0], ("log.initial.task.delay.ms", "0")];
+        let own = [&own[..], &[("log.retention.check.interval.ms", "50")]].concat();
+        let [(follower, files), (leader, _)] = follower_and_leader(&split, &own).await;
+        for _ in 0..3 {
+            leader.append_value("t", 0, &"x".repeat(600_000)).await;
+        }
+        let config = (*follower.parts.config).clone();
+        follower.stop().await;
+        files.remove(Path::new("/data/t-0/00000000000000000001.log")).expect("it is there");
+
+        let follower = Node::start(config, environment(&files)).await;
+        until(|| {
+            let image = leader.parts.image.load();
+            let partition = image.topics.partition("t", 0).expect("it is there");
+            has_placeholder(partition, follower.parts.config.node_id())
+        })
+        .await;
+        assert_eq!(replica(&follower, "t", 0).and_then(|replica| replica.hole()), Some(1..2));
+
+        for node in [follower, leader, controller] {
+            node.stop().await;
+        }
+    });
+}
+
+/// After a crash, the follower would otherwise have the deleted records again.
+#[test]
+fn a_follower_that_cannot_append_stores_its_new_start_before_the_deletion_succeeds() {
+    run(async {
+        let (split, controller) = Split::start(&[]).await;
+        let [(follower, files), (leader, _)] = follower_and_leader(&split, &[]).await;
+        for value in ["deleted", "kept"] {
+            leader.append_value("t", 0, value).await;
+        }
+        files.fill_under(Some(Path::new("/data/t-0")));
+        write_one(&[&leader], "t", 0, "does not fit".to_owned()).await;
+
+        let request = DeleteRecordsRequest { timeout_ms: 60_000, ..delete_records("t", 0, 1) };
+        let answer = leader.answer(&request, 2).await;
+        assert_eq!(answer.topics[0].partitions[0].low_watermark, 1, "{answer:?}");
+        let stored = files.read(&Path::new("/data").join(LOG_START_OFFSETS)).unwrap_or_default();
+        assert!(String::from_utf8_lossy(&stored).contains("\nt 0 1\n"), "{stored:?}");
+
+        files.fill_under(None);
+        for node in [follower, leader, controller] {
+            node.stop().await;
+        }
+    });
+}
+
 #[test]
 fn deleting_all_records_covers_those_that_a_full_follower_has_kept_uncommitted() {
     run(async {
         let (split, controller) = Split::start(&[]).await;
-        let mut brokers = Vec::new();
-        for id in ["2", "3"] {
-            let (config, files) = split.format(id, &[]);
-            brokers.push((Node::start(config, environment(&files)).await, files));
-        }
-        let mut request = create("t", 1, &[("min.insync.replicas", "2")]);
-        request.topics[0].replication_factor = 2;
-        assert_eq!(brokers[0].0.answer(&request, CREATE).await.topics[0].error_code, 0);
-        until(|| brokers.iter().any(|(node, _)| leads(node, "t", 0))).await;
-        brokers.sort_by_key(|(node, _)| leads(node, "t", 0));
+        let brokers = follower_and_leader(&split, &[]).await;
         let (leader, _) = &brokers[1];
         let (follower, files) = &brokers[0];
 

@@ -11,6 +11,7 @@ use vltava_log::files::memory::MemoryFiles;
 use vltava_log::manager::LogManager;
 use vltava_log::removals::Removals;
 use vltava_log::settings::LogSettings;
+use vltava_log::start_reasons::LogStart;
 use vltava_metadata::topics::{CleanSince, PartitionRegistration};
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::records::BatchBuilder;
@@ -601,4 +602,27 @@ fn records_that_were_deleted_on_purpose_raise_no_alarm_after_an_unclean_election
         let names = Vec::from_iter(kinds.iter().map(|kind| format!("{kind}.{a_year}")));
         assert_eq!(kept(&files).0, names, "{was_in_sync} {ordered_start}");
     }
+}
+
+#[test]
+fn a_new_follower_that_crashes_does_not_forget_the_records_that_its_leader_lacks() {
+    let files = MemoryFiles::new();
+    let mut log = open(&files);
+    files.keep_crash_states();
+    log.begin_empty(LogStart { explained: 3, ..LogStart::after_retention(8) }, 0).unwrap();
+
+    let mut begun = 0;
+    for crashed in files.take_crash_states() {
+        let files = crashed.after_kill();
+        if files.len(Path::new("/t-0/00000000000000000008.log")).is_err() {
+            continue;
+        }
+        begun += 1;
+        // The node's checkpoint may get the new start at any time.
+        let options = OpenOptions { log_start_offset: 8, ..OpenOptions::default() };
+        let name = TopicPartition::new("t", 0);
+        let log = Log::open(Arc::new(files), Path::new("/t-0"), name, Arc::default(), &options);
+        assert_eq!(log.unwrap().view().missing_start(), Some(3..8));
+    }
+    assert!(begun > 0);
 }
