@@ -168,6 +168,53 @@ fn with_single_replicas(topics: &[&str]) -> Cluster {
     cluster
 }
 
+/// Makes a backup of a topic, and returns the replication factor that a restore would give it.
+fn replicas_in_backup(cluster: &Cluster, topic: &str) -> u64 {
+    let place = cluster.dir(1).join("backups");
+    let said =
+        cluster.tool("backup", &["--topics", topic, "--to", &place.display().to_string()], "");
+    let manifests = std::fs::read_dir(place.join("backups")).expect(&said);
+    let manifest = manifests.flatten().next().expect("a manifest").path();
+    let manifest: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(manifest).expect("read")).expect("JSON");
+    manifest["topics"][0]["replication_factor"].as_u64().expect("a number")
+}
+
+#[test]
+fn a_move_between_log_directories_keeps_its_throttle_when_another_plan_ends() {
+    let cluster = Cluster::combined(1, &["log.dirs=$DIR/data,$DIR/more"]);
+    for topic in ["t", "u"] {
+        cluster.create(topic, 1, 1);
+    }
+    let size = ["--num-records", "500", "--record-size", "10000", "--throughput", "-1"];
+    let said = cluster.tool("producer-perf-test", &[&["--topic", "t"], &size[..]].concat(), "");
+    assert!(said.contains("500 records sent"), "{said}");
+
+    let dirs = ["data", "more"].map(|name| cluster.dir(1).join(name));
+    let other = dirs.iter().find(|dir| !dir.join("t-0").exists()).expect("one lacks it");
+    let slow = cluster.dir(1).join("slow.json");
+    let moved =
+        serde_json::json!({"topic": "t", "partition": 0, "replicas": [1], "log_dirs": [other]});
+    let json = serde_json::json!({"version": 1, "partitions": [moved]});
+    std::fs::write(&slow, json.to_string()).expect("written");
+    let said =
+        reassign(&cluster, &slow, &["--execute", "--replica-alter-log-dirs-throttle", "1000"]);
+    assert!(said.contains("Successfully started moving log directory"), "{said}");
+    let has_throttle = || {
+        let said = cluster.tool("configs", &["--describe", "--broker", "1"], "");
+        said.contains("replica.alter.log.dirs.io.max.bytes.per.second=1000")
+    };
+    until("the throttle is set", has_throttle);
+
+    for end in ["--verify", "--cancel"] {
+        let said = reassign(&cluster, &plan(&cluster, "u", &[vec![1]]), &[end]);
+        assert!(said.contains("Broker 1 keeps its replica-alter-dir throttle"), "{said}");
+        assert!(has_throttle());
+    }
+    reassign(&cluster, &slow, &["--cancel"]);
+    until("the throttle is gone", || !has_throttle());
+}
+
 #[test]
 fn a_running_reassignment_stops_no_writes_and_survives_other_commands() {
     let cluster = with_single_replicas(&["t", "u"]);
@@ -185,6 +232,13 @@ fn a_running_reassignment_stops_no_writes_and_survives_other_commands() {
     until("u is moving", || replicas(&cluster, "u") == [[2, 1]]);
     let exported = cluster.tool("export", &[], "");
     assert!(exported.contains("replicas: 1") && !exported.contains("replicas: 2"), "{exported}");
+    assert_eq!(replicas_in_backup(&cluster, "u"), 1);
+    let topics = cluster.dir(1).join("topics.json");
+    std::fs::write(&topics, r#"{"version":1,"topics":[{"topic":"u"}]}"#).expect("written");
+    let topics = topics.display().to_string();
+    let generate = ["--generate", "--broker-list", "3", "--topics-to-move-json-file", &topics];
+    let said = cluster.tool("reassign-partitions", &generate, "");
+    assert!(said.contains(r#""replicas":[3],"#), "{said}");
 
     // A repetition prints the same plan for a rollback, and a cancellation leads there too.
     let said = reassign(&cluster, &raised, &slowly);
