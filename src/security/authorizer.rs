@@ -11,6 +11,7 @@
 //! * With `authorizer.groups.enable`, the ACLs of the caller's groups and roles apply too: see [`crate::groups`].
 //! * `Read` on a topic `/tags/…` shows masked fields. Only a pattern that begins with `/tags/`
 //!   allows it, never the default.
+//! * To change a [trusted topic](crate::trusted), all but administrators and nodes need an ACL with its name.
 //! * One denial wins over all permissions.
 //! * If no ACL's pattern matches the resource, `allow.everyone.if.no.acl.found` decides. Otherwise everything that is
 //!   not allowed is denied.
@@ -20,8 +21,9 @@ use std::fmt;
 
 use crate::cidr;
 use crate::groups::Membership;
+use crate::trusted::{ADMINISTERING, TrustedTopics};
 use crate::vocabulary::{
-    Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
+    CLUSTER_NAME, Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL, bits,
 };
 use vltava_config::Config;
 use vltava_metadata::Image;
@@ -146,6 +148,7 @@ pub struct Authorizer {
     has_groups: bool,
     /// Whether Open Policy Agent decides. Stored ACLs then allow nothing.
     ignores_acls: bool,
+    trusted: TrustedTopics,
 }
 
 /// The result so far of a search through the patterns.
@@ -153,6 +156,8 @@ pub struct Authorizer {
 struct Search<'a> {
     /// Whether only the ACLs of tags can allow the action.
     is_for_tag: bool,
+    /// Whether only an ACL with the resource's own name can allow the action.
+    needs_name: bool,
     /// Whether some pattern matches the resource, so that `allow.everyone.if.no.acl.found` does not
     /// apply.
     has_matching_pattern: bool,
@@ -170,7 +175,12 @@ impl Authorizer {
         } else {
             authorizer.with_groups(config.authorizer_groups_enable())
         };
-        config.has_authorizer().then_some(authorizer)
+        let trusted = TrustedTopics::new(
+            config.schema_registry_listener().is_some(),
+            config.schema_registry_topic(),
+            config.audit_log_topic(),
+        );
+        config.has_authorizer().then_some(authorizer.with_trusted(trusted))
     }
 
     /// An authorizer with the values of `super.users` and `allow.everyone.if.no.acl.found`.
@@ -180,12 +190,18 @@ impl Authorizer {
             allow_everyone_if_no_acl_found: allow_everyone,
             has_groups: false,
             ignores_acls: false,
+            trusted: TrustedTopics::default(),
         }
     }
 
     /// Sets the value of `authorizer.groups.enable`.
     pub fn with_groups(self, has_groups: bool) -> Self {
         Self { has_groups, ..self }
+    }
+
+    /// Sets the trusted topics.
+    pub fn with_trusted(self, trusted: TrustedTopics) -> Self {
+        Self { trusted, ..self }
     }
 
     /// Whether ACLs for groups and roles apply to their members.
@@ -246,9 +262,13 @@ impl Authorizer {
         action: Action<'_>,
     ) -> Rule<'a> {
         let is_for_tag = action.is_for_tag();
-        // The default never allows reading a tag, so a tag counts as covered from the start.
+        let needs_name =
+            self.trusted.is_changed(action.operation, action.resource_type, action.name)
+                && !self.administers(acls, who);
+        // The default allows neither of the two, so their resource counts as covered from the start.
+        let has_matching_pattern = is_for_tag || needs_name;
         let mut search =
-            Search { is_for_tag, has_matching_pattern: is_for_tag, ..Search::default() };
+            Search { is_for_tag, needs_name, has_matching_pattern, ..Search::default() };
         if let Some(patterns) = acls.patterns(action.resource_type.code()) {
             search.check_matching_patterns(patterns, who, action);
         }
@@ -259,6 +279,15 @@ impl Authorizer {
             }
             _ => Rule::DefaultDeny,
         }
+    }
+
+    /// Whether `who` is an administrator, who could give itself any ACL, or a node.
+    fn administers(&self, acls: &AclsImage, who: Subject<'_>) -> bool {
+        ADMINISTERING.into_iter().any(|operation| {
+            let action =
+                Action { operation, resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+            self.decide_by_acls(acls, who, action).is_allowed()
+        })
     }
 
     /// Whether `who` may perform this operation on at least one resource of this kind: some ACL
@@ -382,6 +411,9 @@ impl<'a> Search<'a> {
         // Reading `/tags/…` reveals masked fields, and needs an ACL that names tags. A pattern such
         // as `*` matches that name too, so its permission is taken back.
         if self.is_for_tag && self.allow.is_some_and(|acl| !acl.is_about_masked_fields()) {
+            self.allow = allowed_before;
+        }
+        if self.needs_name && self.allow.is_some_and(|acl| acl.resource_name != action.name) {
             self.allow = allowed_before;
         }
         self.deny.is_some()

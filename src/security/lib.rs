@@ -3,6 +3,7 @@
 //! # Files
 //!
 //! * `authorizer.rs` allows or denies, by ACLs and super users.
+//! * `trusted.rs`: the topics that a permission for all topics does not let anybody change.
 //! * `groups.rs`: the groups and roles of a login.
 //! * `presets.rs`: the usual roles, as sets of ACLs.
 //! * `opa.rs`: the input for Open Policy Agent.
@@ -19,6 +20,7 @@ pub mod listener;
 pub mod opa;
 pub mod outbound;
 pub mod presets;
+pub mod trusted;
 pub mod users;
 pub mod vocabulary;
 

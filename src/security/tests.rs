@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::authorizer::{Action, Authorizer, Rule, Subject};
 use crate::filter::AclFilter;
+use crate::trusted::{TrustedTopics, incidental_writers};
 use crate::vocabulary::{CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, bits};
 use vltava_metadata::acls::PREFIXED;
 use vltava_metadata::records::acl_record;
@@ -394,4 +395,67 @@ fn groups_and_roles_match_a_model_and_unknown_groups_gain_nothing() {
         }
     }
     assert!(through_roles > 100, "{through_roles}");
+}
+
+/// An ACL that allows `principal` an operation on a literal resource.
+fn allowing(principal: &str, operation: Operation, kind: ResourceType, name: &str) -> Acl {
+    let codes =
+        [kind.code(), PatternType::Literal.code(), operation.code(), PermissionType::Allow.code()];
+    Acl::new(codes, [name, principal, "*"].map(str::to_owned))
+}
+
+/// ACLs that allow everything on all topics. `User:named` also has an ACL for `topic` itself.
+fn acls_for_all_topics(topic: &str) -> Vec<Acl> {
+    let on_topic = |principal, name| allowing(principal, Operation::All, ResourceType::Topic, name);
+    let mut acls = Vec::from_iter(
+        ["User:app", "User:named", "User:admin", "User:node"].map(|it| on_topic(it, "*")),
+    );
+    acls.extend([
+        Acl { pattern_type: PREFIXED, ..on_topic("User:prefix", &topic[..1]) },
+        on_topic("User:named", topic),
+        allowing("User:admin", Operation::Alter, ResourceType::Cluster, CLUSTER_NAME),
+        allowing("User:node", Operation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME),
+    ]);
+    acls
+}
+
+#[test]
+fn a_permission_for_all_topics_changes_no_trusted_topic() {
+    use Operation::{Alter, AlterConfigs, Create, Delete, Read, Write};
+    let authorizer =
+        Authorizer::new([], true).with_trusted(TrustedTopics::new(true, "_schemas", "audit"));
+    let may = |image: &Image, principal, operation, name| {
+        let who = Subject { principal, host: "10.0.0.1", membership: None };
+        let action = Action { operation, resource_type: ResourceType::Topic, name };
+        authorizer.decide(image, who, action).is_allowed()
+    };
+
+    for topic in
+        ["_vltava_applied", "__vltava_captures", "__remote_log_metadata", "_schemas", "audit"]
+    {
+        let acls = acls_for_all_topics(topic);
+        let all = image(&acls);
+        for operation in [Write, Create, Delete, Alter, AlterConfigs] {
+            let allowed = ["User:app", "User:prefix", "User:named", "User:admin", "User:node"]
+                .map(|principal| may(&all, principal, operation, topic));
+            assert_eq!(allowed, [false, false, true, true, true], "{operation:?} on {topic}");
+        }
+        assert!(may(&all, "User:app", Read, topic) && may(&all, "User:app", Write, "orders"));
+        // Nor does `allow.everyone.if.no.acl.found` open the topic, once the cluster has its ACLs.
+        assert!(!may(&image(&acls[6..]), "User:app", Write, topic));
+    }
+    assert!(!TrustedTopics::new(false, "_schemas", "").is_changed(
+        Write,
+        ResourceType::Topic,
+        "_schemas"
+    ));
+}
+
+#[test]
+fn those_who_could_forge_an_ordinary_topic_are_named() {
+    let mut acls = acls_for_all_topics("state");
+    assert_eq!(Vec::from_iter(incidental_writers(&acls, "state")), ["User:app", "User:prefix"]);
+    let denial = allowing("User:app", Operation::Write, ResourceType::Topic, "state");
+    acls.push(Acl { permission_type: PermissionType::Deny.code(), ..denial });
+    assert_eq!(Vec::from_iter(incidental_writers(&acls, "state")), ["User:prefix"]);
 }

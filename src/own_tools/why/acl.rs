@@ -12,6 +12,7 @@ use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
 use vltava_security::opa::{self, Question, Sender};
+use vltava_security::trusted::TrustedTopics;
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
     WILDCARD_PRINCIPAL, in_words,
@@ -39,6 +40,8 @@ pub(crate) struct Facts {
     /// Which of `super.users` and `allow.everyone.if.no.acl.found` the brokers do not reveal.
     pub(crate) hides: Vec<&'static str>,
     pub(crate) acls: Vec<Acl>,
+    /// The topics that only an ACL with their name lets an application change.
+    pub(crate) trusted: TrustedTopics,
 }
 
 /// Reads a resource: `topic:orders`, `group:g`, `transactional-id:x`, `cluster`, `tag:PII/orders`.
@@ -81,7 +84,8 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         image.acls.insert(Uuid::from_bytes(number.to_be_bytes()), acl.clone());
     }
     let authorizer = Authorizer::new(facts.super_users.iter().cloned(), facts.allows_everyone)
-        .with_groups(facts.has_groups);
+        .with_groups(facts.has_groups)
+        .with_trusted(facts.trusted.clone());
     // Groups here are groups of users. The membership is the groups and roles that the login has.
     let login = Principal::parse(who).in_groups(facts.groups.clone());
     let membership = authorizer.membership(&image, &login, &facts.host);
@@ -225,6 +229,7 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
         || membership.is_some_and(|membership| membership.has(&acl.principal));
     // People write `orders*` and expect a prefix.
     let prefix = if is_literal { acl.resource_name.strip_suffix('*') } else { None };
+    let needs_name = facts.trusted.is_changed(facts.operation, facts.resource_type, &facts.name);
 
     match (matches_resource, matches_principal) {
         (false, true) if prefix.is_some_and(|prefix| facts.name.starts_with(prefix)) => Some(
@@ -233,6 +238,9 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
         // The permission to see masked fields is an ACL for a topic name of the form `/tags/TAG/TOPIC`.
         (true, true) if facts.name.starts_with(TAGS) && !acl.is_about_masked_fields() => {
             Some("only a name or a prefix that begins with /tags/ shows masked fields")
+        }
+        (true, true) if needs_name && acl.resource_name != facts.name => {
+            Some("the cluster relies on this topic, so only an ACL with its name allows changes")
         }
         (true, false) if acl.principal.eq_ignore_ascii_case(&facts.principal) => {
             Some("its principal differs in upper and lower case")
@@ -308,6 +316,7 @@ mod tests {
             has_groups: false,
             groups: Groups::default(),
             hides: Vec::new(),
+            trusted: TrustedTopics::default(),
             acls,
         }
     }

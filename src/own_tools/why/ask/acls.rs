@@ -8,12 +8,16 @@ use vltava_client::admin::settings::{self, BROKER};
 use vltava_operations::why::{Answer, recall};
 use vltava_protocol::events::{Event, Kind, Question};
 use vltava_protocol::principal::{GROUP, Groups};
+use vltava_security::trusted::TrustedTopics;
 use vltava_security::vocabulary::{Operation, ResourceType};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const HAS_GROUPS: &str = "authorizer.groups.enable";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const REGISTRY: &str = "schema.registry.listener";
+const SCHEMAS_TOPIC: &str = "schema.registry.topic";
+const AUDIT_TOPIC: &str = "audit.log.topic";
 
 /// Answers `why acl` for a principal, an operation and a resource. `host` is the client's address, and
 /// `member_of` has the groups of its login.
@@ -43,7 +47,15 @@ pub(in crate::why) async fn acl(
         cluster,
         BROKER,
         &id.to_string(),
-        &[AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, HAS_GROUPS],
+        &[
+            AUTHORIZER,
+            SUPER_USERS,
+            ALLOW_EVERYONE,
+            HAS_GROUPS,
+            REGISTRY,
+            SCHEMAS_TOPIC,
+            AUDIT_TOPIC,
+        ],
     )
     .await?;
     let value = |key: &str| configured.get(key).cloned().flatten().unwrap_or_default();
@@ -81,6 +93,11 @@ pub(in crate::why) async fn acl(
             .filter(|key| configured.get(*key).is_some_and(Option::is_none))
             .collect(),
         acls: acls::all(cluster).await?.unwrap_or_default(),
+        trusted: TrustedTopics::new(
+            !value(REGISTRY).is_empty(),
+            &value(SCHEMAS_TOPIC),
+            &value(AUDIT_TOPIC),
+        ),
     };
     Ok(acl::explain(&facts).after(&events))
 }
