@@ -94,6 +94,17 @@ def test_losses_and_lifted_masks_need_consent_and_a_missing_line_is_neither(site
     site.ends(0, "apply --allow-unmask", files(masked_tags=""))
 
 
+def test_another_state_topic_is_neither_forged_nor_emptied(site: Declared) -> None:
+    apply, acl = "apply --prune --state-topic own.applied", "--allow-principal User:app --operation Write --topic"
+    site.tool("topics --create --topic own.applied")
+    site.ends(0, apply, {"quotas": [{"client-id": "own", "producer_byte_rate": 1}]})
+    until("it is compacted", lambda: "cleanup.policy=compact" in site.tool("topics --describe --topic own.applied"))
+    site.tool(f"acls --add {acl} own. --resource-pattern-type prefixed")
+    assert "User:app could forge" in site.ends(1, apply, {"owner": "default", "topics": {"own.more": {}}})
+    site.tool(f"acls --add {acl} own.applied")
+    assert "- client-id own" in site.ends(0, apply, {"owner": "default", "topics": {"own.more": {}}})
+
+
 def test_a_failover_is_not_undone(site: Declared) -> None:
     source = Declared(site.stage, "source")
     source.create("moved", 1)

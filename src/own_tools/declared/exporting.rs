@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::Settings;
 use super::model::{DEFAULT, Item, Rule as AclRule};
 use super::present::Present;
+use super::{Settings, references};
 use crate::command::Failure;
 use crate::mirrors::is_private as is_internal_topic;
 use vltava_config::topic_rules;
@@ -142,11 +142,12 @@ fn acl_entry(rule: AclRule, operations: &[String]) -> Value {
 }
 
 /// A number or a boolean, which YAML writes without quotes, if that reads back as `text`. Otherwise
-/// the text itself.
+/// the text itself, escaped: whoever has set it must not make `apply` resolve a reference.
 fn unquoted_if_possible(text: &str) -> Value {
     let bare =
         text.parse::<i64>().map(Value::from).ok().or(text.parse::<bool>().map(Value::from).ok());
-    bare.filter(|value| format!("{value}") == text).unwrap_or_else(|| json!(text))
+    bare.filter(|value| format!("{value}") == text)
+        .unwrap_or_else(|| json!(references::escaped(text)))
 }
 
 fn push(list: &mut Value, value: Value) {

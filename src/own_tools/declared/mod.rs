@@ -14,6 +14,7 @@
 //! * Nothing changes before all files are read, all secrets are found, and the cluster has accepted the rehearsal.
 //! * A change is recorded before it is made, and only what is recorded is ever removed. A topic is
 //!   never removed.
+//! * No output shows the value of a reference to a variable or a file (`references`).
 //! * Each change is a step of the plan, and the plan names each removal that it leaves out.
 //! * No step changes or removes what another owner declares, or locks the run's own user out (`lockout`).
 //! * A mirror starts only into a topic that does not exist. No step stops, resumes or truncates one.
@@ -29,6 +30,7 @@ pub(super) mod overrides;
 mod passwords;
 pub(super) mod present;
 mod record;
+mod references;
 mod state_topic;
 mod steps;
 #[cfg(test)]
@@ -150,6 +152,8 @@ async fn apply_in_turn(
     let second_client = cluster.twin();
     let work = async {
         let record = Record::read(cluster, topic.name(), &wanted.owner).await?;
+        // Only now that the records have been read is the topic known not to be an application's.
+        topic.end_retention(cluster).await?;
         let run = match first_run {
             // No other run has come in between, so the approved plan still holds.
             Some(run) if record.is_empty() => run,
@@ -207,6 +211,13 @@ impl<'a> Run<'a> {
         let options = self.plan.lacking_options(|flag| self.parsed.has(flag));
         if !options.is_empty() {
             return Err(Failure::new(format!("these changes need {}.", command::list(options))));
+        }
+
+        // Vltava's brokers guard the default state topic themselves.
+        let topic = state_topic_name(self.parsed);
+        let is_guarded = self.present.is_vltava && topic == APPLIED_TOPIC;
+        if !is_guarded && self.plan.steps.iter().any(|step| step.action == Action::Remove) {
+            StateTopic::new(topic).check_writers(cluster).await?;
         }
         changing::fail_if_any(&self.rehearse(cluster).await?.denials)
     }

@@ -4,8 +4,8 @@
 
 use std::ops::ControlFlow;
 
-use crate::command::Failure;
-use vltava_client::admin::{TIMEOUT_MS, topics};
+use crate::command::{Failure, list};
+use vltava_client::admin::{TIMEOUT_MS, acls, settings, topics};
 use vltava_client::internal_topic::for_each_record;
 use vltava_client::offsets::{EARLIEST, LATEST, list_offset};
 use vltava_client::partition::{Target, no_leader};
@@ -14,7 +14,10 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::records::BatchBuilder;
+use vltava_security::trusted::incidental_writers;
 
+const POLICY: &str = "cleanup.policy";
+const COMPACT: &str = "compact";
 const REPLICAS_MAX: usize = 3;
 const BATCH_BYTES: usize = 256 << 10;
 const FETCH_BYTES: i32 = 4 << 20;
@@ -53,7 +56,7 @@ impl StateTopic {
     /// Creates the topic, unless another run has just done so.
     pub(super) async fn create(&self, cluster: &mut Cluster) -> Result<(), Failure> {
         let replicas = cluster.node_ids().await?.len().min(REPLICAS_MAX) as i16;
-        let settings = [("cleanup.policy", "compact".to_owned())];
+        let settings = [(POLICY, COMPACT.to_owned())];
         let topic = topics::new(self.name(), 1, replicas, settings);
         match cluster.call(&topics::create_request(vec![topic], TIMEOUT_MS)).await {
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
@@ -61,6 +64,46 @@ impl StateTopic {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Makes the topic compacted, if somebody else has created it with a retention. That would delete
+    /// the notes, and an ACL that leaves the files would then stay in the cluster.
+    pub(super) async fn end_retention(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+        // A user who may not see the topic's settings gets none.
+        let described = settings::topic_values(cluster, [self.name()], &[POLICY]).await?;
+        let policy = described.get(self.name()).and_then(|values| values.get(POLICY));
+        if !policy.is_some_and(|policy| policy.contains("delete")) {
+            return Ok(());
+        }
+
+        let change = settings::change(settings::TOPIC, self.name(), [(POLICY, Some(COMPACT))]);
+        settings::alter(cluster, change).await.map_err(|error| {
+            Failure::new(format!(
+                "{} needs {POLICY}={COMPACT}, to keep its notes: {error}",
+                self.name()
+            ))
+        })
+    }
+
+    /// Fails if an ACL that is meant for other topics lets somebody write to this one. A forged note
+    /// would make `apply` remove what no file has ever declared.
+    pub(super) async fn check_writers(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let acls = match acls::all(cluster).await {
+            Ok(acls) => acls.unwrap_or_default(),
+            // A user who may not see the ACLs cannot remove any.
+            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Vec::new(),
+            Err(error) => return Err(error.into()),
+        };
+        let writers = incidental_writers(&acls, self.name());
+        if writers.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "a removal relies on the notes in {}, which {} could forge by a permission for many \
+             topics. Deny them Write on that topic, or allow it by an ACL with the topic's name.",
+            self.name(),
+            list(writers)
+        )))
     }
 
     /// Writes `entries` in their order, and returns when all in-sync replicas have them.

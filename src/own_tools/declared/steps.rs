@@ -65,6 +65,8 @@ pub(super) struct Step {
     /// The other owners whose declarations the step would overwrite. It is refused while there are
     /// any, and `--take-from` removes them.
     rivals: Owners,
+    /// The settings that are shown as the files have them, because their values come from references.
+    written: Settings,
 }
 
 #[derive(Default)]
@@ -162,7 +164,8 @@ impl Planner<'_> {
     fn push(&mut self, item: &Item, action: Action, needs: Vec<&'static str>) {
         let rivals = self.rivals(item, &action);
         let needs = needs.into_iter().collect();
-        self.plan.steps.push(Step { item: item.clone(), action, needs, rivals });
+        let written = self.wanted.written.get(&item.entry()).cloned().unwrap_or_default();
+        self.plan.steps.push(Step { item: item.clone(), action, needs, rivals, written });
     }
 
     /// The other owners whose declarations `action` on `item` would overwrite.
@@ -674,25 +677,44 @@ impl Step {
     }
 }
 
+/// Shows the change of a value. If the new one is `written` with a reference, the old one probably
+/// came from that reference too, so neither is shown.
+fn change_text(old: &str, new: &str, written: Option<&String>) -> String {
+    match written {
+        Some(written) => format!("(another value) -> {written}"),
+        None => format!("{old} -> {new}"),
+    }
+}
+
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let item = &self.item;
+        let written = match item {
+            Item::LinkSetting(_, key) | Item::CaptureSetting(_, key) => self.written.get(key),
+            _ => None,
+        };
         match &self.action {
             Action::Set(None, value) if value.is_empty() || matches!(item, Item::Mirror(..)) => {
                 write!(f, "+ {item}")
             }
-            Action::Set(None, value) => write!(f, "+ {item}={value}"),
-            Action::Set(Some(old), new) => write!(f, "~ {item}: {old} -> {new}"),
+            Action::Set(None, value) => write!(f, "+ {item}={}", written.unwrap_or(value)),
+            Action::Set(Some(old), new) => {
+                write!(f, "~ {item}: {}", change_text(old, new, written))
+            }
             Action::ChangePassword => write!(f, "~ {item} changes"),
             Action::Resend => write!(f, "? {item} is set again, since it cannot be compared"),
             Action::Remove => write!(f, "- {item}"),
-            Action::Create(topic) => write!(f, "+ {item}: {topic}"),
+            Action::Create(topic) => {
+                let mut shown = topic.clone();
+                shown.config.extend(self.written.clone());
+                write!(f, "+ {item}: {shown}")
+            }
             Action::Grow(count) => write!(f, "~ {item}: {count} partitions"),
             Action::Alter(changes) => {
                 let lines = changes.iter().map(|(key, both)| {
                     let [old, new] =
                         both.each_ref().map(|value| value.as_deref().unwrap_or("(inherited)"));
-                    format!("{key}: {old} -> {new}")
+                    format!("{key}: {}", change_text(old, new, self.written.get(key)))
                 });
                 write!(f, "~ {item}: {}", Vec::from_iter(lines).join("; "))
             }

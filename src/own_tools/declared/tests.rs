@@ -621,3 +621,43 @@ fn a_run_does_not_lock_its_own_user_out() {
     cluster.apply(NOTHING);
     assert!(cluster.present.items.is_empty());
 }
+
+#[test]
+fn no_plan_or_error_shows_the_value_of_a_reference() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "hush\n").unwrap();
+    let reference = format!("${{file:{}}}", file.path().display());
+    let declared = |value: &str| {
+        format!(
+            "topics: {{t: {{config: {{leader.racks: '{value}'}}}}}}\n\
+             links: {{l: {{config: {{bootstrap.servers: '{value}'}}}}}}\n\
+             captures: {{c: {{config: {{database.user: '{value}'}}}}}}"
+        )
+    };
+
+    let yaml = declared(&reference);
+    let invalid = format!("topics: {{t: {{config: {{retention.ms: '{reference}'}}}}}}");
+    let refused = read(&yaml).error_about(&Item::Link("l".to_owned()), "'hush' has no port");
+    for (text, count) in [
+        (Cluster::new().plan(&yaml), 3),
+        (Cluster::with(&declared("former")).plan(&yaml), 3),
+        (try_read(&invalid).err().unwrap(), 1),
+        (refused, 1),
+    ] {
+        assert!(!text.contains("hush") && !text.contains("former"), "{text}");
+        assert_eq!(text.matches(&reference).count(), count, "{text}");
+    }
+    assert_eq!(Cluster::with(&yaml).plan(&declared("hush")), "");
+
+    let prefixed =
+        format!("links: {{l: {{config: {{mirror.topic.prefix: '{reference}'}}, topics: [t]}}}}");
+    assert!(try_read(&prefixed).err().unwrap().contains("cannot have a reference"));
+}
+
+#[test]
+fn an_exported_setting_is_not_taken_for_a_reference() {
+    let mut cluster = Cluster::with("topics: {t: {partitions: 1, replicas: 1}}");
+    let config = &mut cluster.present.topics.get_mut("t").unwrap().config;
+    config.insert("leader.racks".to_owned(), "${env:PATH}".to_owned());
+    assert_eq!(cluster.plan(&super::exporting::to_yaml(&cluster.present).unwrap()), "");
+}

@@ -10,12 +10,13 @@ use serde_json::Value;
 use serde_saphyr::Spanned;
 
 use super::model::{Item, Items, Rule, Topic};
+use super::references::{self, Reference};
 use super::{Settings, format};
 use crate::kubernetes::disks;
 use vltava_config::{keys, parse_value, topic_rules};
 use vltava_network::sasl::scram::Mechanism;
-use vltava_protocol::mirrors::link::{Filter, Link, is_secret};
-use vltava_protocol::{captures, encoding, tenants};
+use vltava_protocol::mirrors::link::{Filter, Link, PREFIX, is_secret};
+use vltava_protocol::{captures, tenants};
 use vltava_security::vocabulary::CLUSTER_NAME;
 use vltava_tools::amounts::convert_setting;
 
@@ -55,6 +56,10 @@ pub(super) struct Wanted {
     pub(super) places: BTreeMap<Item, String>,
     /// The users and other entries that the files name: see [`Item::entry`].
     pub(super) entries: BTreeSet<String>,
+    /// The settings other than `secrets` that have references, as they are written, by their entry.
+    pub(super) written: BTreeMap<String, Settings>,
+    /// The references in these settings, by their entry.
+    references: BTreeMap<String, Vec<Reference>>,
     /// The file that is being read, for the `places` of its items.
     current_file: String,
     need_of_secrets: Secrets,
@@ -144,7 +149,22 @@ impl Wanted {
     /// An error message about `item`, which begins with its file and line.
     pub(super) fn error_about(&self, item: &Item, why: impl std::fmt::Display) -> String {
         let place = self.places.get(item).map(|place| format!("{place}: ")).unwrap_or_default();
-        format!("{place}{item}: {why}")
+        format!("{place}{item}: {}", self.without_values(item, &why.to_string()))
+    }
+
+    /// A `message` about `item`, with the references of its entry in the place of their values.
+    fn without_values(&self, item: &Item, message: &str) -> String {
+        references::hide(message, self.references.get(&item.entry()).map_or(&[][..], Vec::as_slice))
+    }
+
+    /// The value of the setting `key` of `item`, which the files have as `text`. Notes its references.
+    fn resolve_setting(&mut self, item: &Item, key: &str, text: String) -> Result<String, String> {
+        let (value, references) = references::resolve(&text)?;
+        if !references.is_empty() {
+            self.written.entry(item.entry()).or_default().insert(key.to_owned(), text);
+            self.references.entry(item.entry()).or_default().extend(references);
+        }
+        Ok(value)
     }
 
     /// Adds an item that is declared at `line` of the current file. Only an ACL may be declared twice.
@@ -171,8 +191,8 @@ impl Wanted {
     }
 
     fn add_secret(&mut self, item: Item, line: u64, text: String) -> Checked {
-        let secret = match resolve_references(&text) {
-            Ok(secret) => secret,
+        let secret = match references::resolve(&text) {
+            Ok((secret, _)) => secret,
             Err(why) if self.need_of_secrets == Secrets::Required => return Err((line, why)),
             Err(_) => {
                 self.unresolved.insert(item.clone());
@@ -189,20 +209,22 @@ impl Wanted {
             return Err((line, format!("topic {name} needs at least 1 partition and 1 replica")));
         }
 
+        let item = Item::Topic(name.clone());
         let mut settings = Settings::new();
         for (key, line, value) in config {
             let text = setting_text(&value)
-                .and_then(|text| resolve_references(&text))
+                .and_then(|text| self.resolve_setting(&item, &key, text))
                 .map_err(|why| (line, why))?;
             let text = convert_setting(&key, text);
             // An unknown name is left to the cluster, which may be of another release or vendor.
             if let Some(known) = keys::find(keys::TOPIC, &key) {
-                parse_value(&key, known.kind, known.validator, &text).map_err(|why| (line, why))?;
+                parse_value(&key, known.kind, known.validator, &text)
+                    .map_err(|why| (line, self.without_values(&item, &why)))?;
             }
             settings.insert(key, text);
         }
-        self.topics.insert(name.clone(), Topic { partitions, replicas, config: settings });
-        self.add(Item::Topic(name), line, NO_VALUE)
+        self.topics.insert(name, Topic { partitions, replicas, config: settings });
+        self.add(item, line, NO_VALUE)
     }
 
     /// Adds everything that one YAML document declares. Stops at the first mistake, whose line number
@@ -353,12 +375,12 @@ impl Wanted {
         self.add(Item::Capture(name.to_owned()), line, NO_VALUE)?;
         for (key, line, value) in capture.config {
             let text = setting_text(&value).map_err(|why| (line, why))?;
-            let is_secret = captures::is_secret(&key);
-            let item = Item::CaptureSetting(name.to_owned(), key);
-            if is_secret {
+            let item = Item::CaptureSetting(name.to_owned(), key.clone());
+            if captures::is_secret(&key) {
                 self.add_secret(item, line, text)?;
             } else {
-                self.add(item, line, resolve_references(&text).map_err(|why| (line, why))?)?;
+                let text = self.resolve_setting(&item, &key, text).map_err(|why| (line, why))?;
+                self.add(item, line, text)?;
             }
         }
         Ok(())
@@ -372,9 +394,17 @@ impl Wanted {
             if is_secret(&key) {
                 self.add_secret(item, line, text)?
             } else {
-                let text = resolve_references(&text).map_err(|why| (line, why))?;
+                let text = self.resolve_setting(&item, &key, text).map_err(|why| (line, why))?;
                 self.add(item, line, convert_setting(&key, text))?
             }
+        }
+
+        let written = self.written.get(&Item::Link(name.to_owned()).entry());
+        if written.is_some_and(|written| written.contains_key(PREFIX)) {
+            let why = format!(
+                "{PREFIX} cannot have a reference, because topics' names would show its value"
+            );
+            return Err((line, why));
         }
 
         let declared = self.link(name);
@@ -481,7 +511,8 @@ fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::R
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
+/// Reads a file of limited size.
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     use std::io::Read;
     let mut bytes = Vec::new();
     match std::fs::File::open(path)
@@ -511,26 +542,4 @@ fn setting_text(value: &Value) -> Result<String, String> {
                 .to_owned())
         }
     }
-}
-
-/// Replaces each `${env:NAME}` and `${file:PATH}` in `text` with its value. An error shows only the
-/// reference, since the rest may be a secret.
-fn resolve_references(mut text: &str) -> Result<String, String> {
-    let mut result = String::new();
-    while let Some((before, rest)) = text.split_once("${") {
-        let (reference, after) = rest.split_once('}').ok_or("a reference lacks its }")?;
-        let value = match reference.split_once(':') {
-            Some(("env", name)) => std::env::var(name).ok(),
-            Some(("file", path)) => encoding::decode(&read(Path::new(path))?),
-            _ => return Err("a reference is ${env:NAME} or ${file:PATH}".to_owned()),
-        };
-        let trimmed = value
-            .as_deref()
-            .map(|value| value.trim_end_matches(['\r', '\n']))
-            .filter(|value| !value.is_empty());
-        result += before;
-        result += trimmed.ok_or_else(|| format!("${{{reference}}} has no value"))?;
-        text = after;
-    }
-    Ok(result + text)
 }
