@@ -205,6 +205,53 @@ impl std::fmt::Display for Rule {
     }
 }
 
+/// How a condition stands after a change of a topic, from good to bad.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Met,
+    /// It is broken, and no part of it more than before.
+    StillBroken,
+    Worse,
+}
+
+/// Looks up a value of a topic by the name that rules use.
+type Values<'a> = &'a dyn Fn(&str) -> Option<Vec<u8>>;
+
+/// The values of a topic before and after a change.
+struct Change<'a> {
+    before: Values<'a>,
+    after: Values<'a>,
+}
+
+impl Change<'_> {
+    /// Judges each part of `condition` by itself, so that a part that was broken before is no excuse
+    /// for another. `wanted` is the result that the condition must have, which `NOT` reverses.
+    fn judge(&self, condition: &RecordFilter, wanted: bool) -> Outcome {
+        if condition.matches(self.after) == wanted {
+            return Outcome::Met;
+        }
+        match condition {
+            RecordFilter::And(left, right) | RecordFilter::Or(left, right) => {
+                self.judge(left, wanted).max(self.judge(right, wanted))
+            }
+            RecordFilter::Not(inner) => self.judge(inner, !wanted),
+            _ if condition.matches(self.before) == wanted => Outcome::Worse,
+            RecordFilter::Compare(name, _, Literal::Number(limit))
+                if distance(self.after, name, *limit) > distance(self.before, name, *limit) =>
+            {
+                Outcome::Worse
+            }
+            _ => Outcome::StillBroken,
+        }
+    }
+}
+
+/// How far the number `name` is from `limit`.
+fn distance(values: Values<'_>, name: &str, limit: f64) -> Option<f64> {
+    let number: f64 = String::from_utf8(values(name)?).ok()?.parse().ok()?;
+    Some((number - limit).abs())
+}
+
 /// The rules of a configuration, with the values that topics inherit from it.
 pub struct TopicRules {
     rules: Vec<Rule>,
@@ -236,10 +283,17 @@ impl TopicRules {
         self.rules.iter().find(|rule| !self.holds(rule, topic))
     }
 
-    /// The first rule that a topic breaks `after` a change, and that it met before, as `topic` under `former`.
+    /// The first rule that a topic breaks `after` a change in a way in which it did not before, as
+    /// `topic` under `former`.
     pub fn newly_broken(&self, former: &Self, topic: Topic<'_>, after: Topic<'_>) -> Option<&Rule> {
-        let was_met = |rule: &Rule| former.rules.contains(rule) && former.holds(rule, topic);
-        self.rules.iter().find(|rule| !self.holds(rule, after) && was_met(rule))
+        let change = Change {
+            before: &|name: &str| former.value(topic, name).map(String::into_bytes),
+            after: &|name: &str| self.value(after, name).map(String::into_bytes),
+        };
+        self.rules.iter().filter(|rule| former.rules.contains(rule)).find(|rule| {
+            let judge = |condition| change.judge(condition, true);
+            rule.condition.as_ref().map(judge).is_ok_and(|outcome| outcome == Outcome::Worse)
+        })
     }
 
     /// Whether topics inherit the same values under both.
@@ -302,6 +356,34 @@ mod tests {
             "preallocate AND cleanup.policy = 'compact,delete'",
             &[("preallocate", " TRUE"), ("cleanup.policy", "compact, delete")]
         ));
+    }
+
+    #[test]
+    fn a_broken_condition_is_no_excuse_for_another() {
+        // A topic with two replicas, whose `min.insync.replicas` changes.
+        let refuses = |rule: &str, values: [&str; 2]| {
+            let rules =
+                TopicRules::from_config(&Config::combined([("topic.rule.r", rule)])).unwrap();
+            let settings =
+                values.map(|it| Settings::from([("min.insync.replicas".into(), it.into())]));
+            let [before, after] = settings.each_ref().map(|settings| Topic {
+                name: "prod.orders",
+                partitions: 1,
+                replicas: 2,
+                settings,
+            });
+            rules.newly_broken(&rules, before, after).is_some()
+        };
+        for rule in [
+            "replicas >= 3 AND min.insync.replicas >= 2",
+            "name NOT LIKE 'prod.%' OR (replicas >= 3 AND min.insync.replicas >= 2)",
+            "NOT (replicas < 3 OR min.insync.replicas < 2)",
+            "min.insync.replicas >= 3",
+        ] {
+            assert!(refuses(rule, ["2", "1"]), "{rule}");
+            assert!(!refuses(rule, ["1", "2"]) && !refuses(rule, ["1", "1"]), "{rule}");
+        }
+        assert!(!refuses("name LIKE 'prod.%' OR min.insync.replicas >= 2", ["2", "1"]));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //! settings that topics may have. Each function takes the state and one change, and checks the
 //! topic that would result. Brokers call them too while the active controller runs Kafka.
 //!
-//! A new topic must meet every rule. A change must not break a rule that the topic has met, so a topic that is older
-//! than a rule can still be repaired, moved and throttled.
+//! A new topic must meet every rule. A change must not take a topic further from any part of a rule, so a topic that is
+//! older than a rule can still be repaired, moved and throttled.
 
 use std::collections::BTreeSet;
 

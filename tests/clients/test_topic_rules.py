@@ -125,7 +125,8 @@ def test_a_change_must_not_break_a_rule_that_the_topic_has_met(cluster: Admin, t
         )
 
     assert cluster.create("prod.b", 2, 2) == ""
-    assert (retain("prod.b", "604800001"), retain("prod.b", "1000"), retain("prod.old", "-1")) == ("safe", "", "")
+    assert (retain("prod.b", "604800001"), retain("prod.b", "1000"), retain("prod.old", "1000")) == ("safe", "", "")
+    assert retain("prod.old", "-1") == "safe", "the topic breaks other conditions of this rule"
     assert broken_rule(admin.alter_configs([ConfigResource("topic", "prod.b", {"retention.ms": "-1"})])) == "safe"
     assert broken_rule(admin.create_partitions([NewPartitions("prod.b", 5)], validate_only=True)) == "safe"
     assert broken_rule(admin.create_partitions([NewPartitions("prod.b", 5)])) == "safe"
