@@ -132,12 +132,14 @@ def test_a_topic_takes_back_records_that_it_would_refuse_now(
     producer = Producer({"bootstrap.servers": node.address})
     producer.produce("old", "a", timestamp=1_000)
     assert producer.flush(60) == 0
-    vltava("configs", *server, "--alter", "--topic", "old", "--add-config", guard)
+    # The record has no key, which a compacted topic refuses too.
+    vltava("configs", *server, "--alter", "--topic", "old", "--add-config", f"{guard},cleanup.policy=compact")
     until("the setting is there", lambda: guard in vltava("configs", *server, "--describe", "--topic", "old"))
     vltava("backup", *server, "--to", place)
     server = ["--bootstrap-server", own_node_with().address]
     assert "old: 1 partitions, 1 records" in vltava("restore", *server, "--from", place)
     until("the setting is back", lambda: guard in vltava("configs", *server, "--describe", "--topic", "old"))
+    assert "cleanup.policy=compact " in vltava("configs", *server, "--describe", "--topic", "old")
 
 
 def on(node: Node, command: str, *more: str) -> str:

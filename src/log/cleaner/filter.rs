@@ -60,8 +60,8 @@ impl Rules<'_> {
         if record.offset > self.map.latest() {
             return true;
         }
-        // A topic that is compacted accepts no records without a key.
-        let Some(key) = record.key else { return false };
+        // A record without a key is from before the topic was compacted, and nothing replaces it.
+        let Some(key) = record.key else { return true };
         // A key with no record in the dirty range is not in the offset map, and its record stays.
         let is_latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
         is_latest && (record.value.is_some() || !expired)
@@ -91,7 +91,7 @@ impl Rules<'_> {
             record_count += 1;
             if survives(record) {
                 kept_count += 1;
-                has_tombstones |= record.value.is_none();
+                has_tombstones |= record.key.is_some() && record.value.is_none();
             }
             true
         })?;

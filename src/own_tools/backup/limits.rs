@@ -121,6 +121,16 @@ impl<'a> Limits<'a> {
         }
     }
 
+    /// Suspends compaction, because a compacted topic refuses records without a key. It has them if
+    /// it was not always compacted.
+    pub(super) fn admit_keyless(&mut self) {
+        let Some(policy) = self.present.get("cleanup.policy") else { return };
+        if policy.contains("compact") {
+            let rest = if policy.contains("delete") { "delete" } else { "" };
+            self.override_during_restore("cleanup.policy", rest.to_owned());
+        }
+    }
+
     /// Takes the setting changes that must be applied before more records are restored.
     pub(super) fn take_due(&mut self) -> Changes {
         std::mem::take(&mut self.due)

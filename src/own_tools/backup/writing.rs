@@ -70,6 +70,10 @@ impl Writer<'_> {
             let prepared =
                 repack(&chunk, producer_id, epoch, batch_bytes.min(BATCH_BYTES), &mut moved)?;
 
+            if prepared.has_keyless {
+                self.limits.admit_keyless();
+                self.apply_limits().await?;
+            }
             // Relax the topic's retention and timestamp limits, if these records need that.
             if let Some(times) = &prepared.times {
                 self.limits.admit(times, self.wanted.now);
@@ -200,6 +204,8 @@ struct Prepared {
     fingerprints: Vec<u32>,
     /// The oldest and the newest timestamp, if any record has one.
     times: Option<RangeInclusive<Millis>>,
+    /// Whether a record has no key.
+    has_keyless: bool,
 }
 
 /// Repacks the records of `chunk` into batches of about `batch_bytes` for an idempotent producer.
@@ -235,6 +241,7 @@ fn repack(
 
         moved.add(record.offset);
         prepared.fingerprints.push(fingerprint(record));
+        prepared.has_keyless |= record.key.is_none();
         // Track the range of timestamps, which the topic's retention and timestamp limits must allow.
         // A record without a timestamp has -1.
         if record.timestamp >= 0 {

@@ -168,7 +168,10 @@ fn consume(log: &Log, what: &str) -> Vec<(Offset, Written)> {
             for record in batch.payload(usize::MAX).unwrap().records() {
                 let record = record.unwrap();
                 let value = record.value.map(<[u8]>::to_vec);
-                found.push((record.offset, Written { key: record.key.unwrap().to_vec(), value }));
+                found.push((
+                    record.offset,
+                    Written { key: record.key.unwrap_or_default().to_vec(), value },
+                ));
             }
         }
         assert!(data.next_offset > next, "{what}: {next} again");
@@ -421,6 +424,26 @@ fn a_value_stays_until_the_one_that_takes_its_place_is_on_the_disk() {
     sync(&mut log);
     assert_eq!(clean(&mut log, 0, NOW).unwrap(), Some(3));
     assert_eq!(consume(&log, "compacted").len(), 2);
+}
+
+#[test]
+fn records_without_a_key_outlast_compaction() {
+    let mut log = reopen(&memory(), 0);
+    let mut batch = BatchBuilder::new();
+    batch.append(NOW, None, Some(b"no key"));
+    batch.append(NOW, Some(b"key"), Some(b"replaced"));
+    batch.append(NOW, None, None);
+    append(&mut log, batch.build(), Origin::Client, NOW);
+
+    // The second run comes after the time for which tombstones are kept.
+    for now in [NOW, NOW + 2_000] {
+        let last = append(&mut log, large(b"key", 1), Origin::Client, now);
+        log.roll(None, now).unwrap();
+        sync(&mut log);
+        clean(&mut log, 0, now).unwrap();
+        let offsets = Vec::from_iter(consume(&log, "compacted").into_iter().map(|(at, _)| at));
+        assert_eq!(offsets, [0, 2, last]);
+    }
 }
 
 #[test]
