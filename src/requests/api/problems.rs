@@ -12,7 +12,7 @@ use vltava_log::log_dir::LogDir;
 use vltava_metadata::{Image, support, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::tag;
-use vltava_protocol::problems::{Code, Problem};
+use vltava_protocol::problems::{AffectedNodes, Code, Problem};
 use vltava_protocol::types::{Millis, NONE, OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_replicas::partition::replica::Replica;
@@ -336,7 +336,11 @@ fn master_key_problems(context: &Context) -> Vec<Problem> {
         missing.map(|name| (name.to_string(), Some(lacking(&name)))).collect_map();
     for key in logs.master_keys().wrapped() {
         let code = if key.is_held { Code::MasterKeyUnconfirmed } else { Code::MasterKeyMissing };
-        by_name.insert(key.name.clone(), key.problem_line().map(|line| code.problem(line)));
+        let strands = key.is_held.then_some(AffectedNodes::Itself);
+        by_name.insert(
+            key.name.clone(),
+            key.problem_line().map(|line| Problem { strands, ..code.problem(line) }),
+        );
     }
 
     let mut problems = Vec::from_iter(by_name.into_values().flatten());
