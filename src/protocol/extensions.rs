@@ -80,6 +80,9 @@ pub mod tag {
     /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The
     /// response has the field if it names them, which needs `Describe` on the cluster, as DescribeLogDirs does.
     pub const HIDDEN_TOPICS: u32 = 30_393;
+    /// In DescribeLogDirs: asks which topics have encrypted files on the broker. The response has their names, with
+    /// commas between them.
+    pub const ENCRYPTED: u32 = 30_487;
     /// In DescribeLogDirs: asks for the broker's clients, and returns them ([`crate::usage`]).
     pub const CLIENTS: u32 = 30_394;
     /// In DescribeLogDirs: asks for the Iceberg tables, and returns them ([`crate::tables`]).

@@ -1,8 +1,11 @@
 """`vltava takeover`: the short form of scripts/takeover-drill with nodes of Apache Kafka, and its check of a node."""
 
+import base64
 import json
+import os
 import shutil
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -10,8 +13,9 @@ import pytest
 from drills.takeover import Drill, Size
 from support import apache_kafka
 from support.mixed_cluster import Shape
-from support.node import KAFKA, VLTAVA, binary, until
+from support.node import KAFKA, VLTAVA, Node, binary, until
 from support.tiered_cluster import Cluster
+from support.web import tool
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
@@ -37,7 +41,9 @@ def test_three_nodes_there_and_back_under_load(tmp_path: Path) -> None:
 
         # The way back begins with a node that has died.
         drill.cluster.servers[2].kill()
-        assert drill.replace(KAFKA)[0] == 2
+        refused = drill.cluster.tool(*drill.takeover_options(KAFKA))
+        assert refused.returncode == 1 and "node 2: its files are not examined" in refused.stderr, refused
+        assert drill.replace(KAFKA, more=("--accept-obstacles",))[0] == 2
         drill.check()
 
 
@@ -58,3 +64,19 @@ def test_a_node_that_comes_back_without_its_records_is_a_surprise(tmp_path: Path
         assert takeover.returncode == 1 and f"{topic.name}-0 ended at 3, and now at 0" in said, said
     finally:
         nodes.end()
+
+
+def test_the_way_back_finds_encrypted_files_without_a_check(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    (keys := tmp_path / "keys").write_text(f"k = {base64.b64encode(os.urandom(32)).decode()}\n")
+    node = own_node_with(f"encryption.keys.location={keys}")
+
+    def run(line: str) -> subprocess.CompletedProcess[str]:
+        return tool(*line.split(), "-b", node.address)
+
+    back = "takeover --back --dry-run --accept-harm"
+    assert run(back).returncode == 0
+    run("topics --create --topic cards --config encryption.key=k").check_returncode()
+    run("verifiable-producer --topic cards --max-messages 1").check_returncode()
+    run("configs --alter --topic cards --add-config encryption.key=none").check_returncode()
+    refused = run(back)
+    assert refused.returncode == 1 and "encrypted segments of cards" in refused.stdout, refused

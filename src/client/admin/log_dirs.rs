@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::{ClientError, Cluster};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{NodeId, TopicPartition, by_topic};
 use vltava_protocol::wire::messages::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -45,6 +46,25 @@ pub async fn describe_each(
     };
     let answers = cluster.ask_each(brokers, &request, LISTED_WITHIN.min(cluster.deadline())).await;
     answers.into_iter().map(|(id, answer)| (id, answer.and_then(checked))).collect()
+}
+
+/// Asks each of these brokers which topics have encrypted files there. An answer has their names,
+/// with commas between them.
+pub async fn encrypted_topics(
+    cluster: &mut Cluster,
+    brokers: &[NodeId],
+) -> Vec<(NodeId, Result<String, ClientError>)> {
+    let mut request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+    request.unknown_tags.push(tag::ENCRYPTED, b"");
+    let names = |answer: DescribeLogDirsResponse| -> Result<String, ClientError> {
+        ClientError::check(answer.error_code, None)?;
+        match answer.unknown_tags.get(tag::ENCRYPTED) {
+            Some(names) => Ok(String::from_utf8_lossy(names).into_owned()),
+            None => Err(ClientError::Protocol("its release does not examine them".to_owned())),
+        }
+    };
+    let answers = cluster.ask_each(brokers, &request, LISTED_WITHIN.min(cluster.deadline())).await;
+    answers.into_iter().map(|(id, answer)| (id, answer.and_then(names))).collect()
 }
 
 /// The replicas in a directory.

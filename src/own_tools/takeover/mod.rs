@@ -28,6 +28,8 @@ use commands::Commands;
 use plan::{Plan, Software, Survey};
 use replacing::Takeover;
 use vltava_client::Cluster;
+use vltava_client::admin::log_dirs;
+use vltava_metadata::support;
 use vltava_operations::health::ClusterState;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::nodes::TAKEOVER as TOOL;
@@ -150,6 +152,10 @@ async fn obstacles(
         };
     }
 
+    if target == Software::Kafka {
+        obstacles.extend(obstacles_in_files(watcher.cluster, commands, remaining).await);
+    }
+
     let Some(template) = &commands.check else { return Ok(obstacles) };
     for member in remaining {
         let command = order::command(template, member).map_err(Failure::misread)?;
@@ -158,6 +164,34 @@ async fn obstacles(
         }
     }
     Ok(obstacles)
+}
+
+/// Has the brokers among `remaining` examine their files for segments that Kafka cannot read. No
+/// setting shows these, because a topic keeps them when its encryption ends.
+async fn obstacles_in_files(
+    cluster: &mut Cluster,
+    commands: &Commands,
+    remaining: &[Member],
+) -> Vec<String> {
+    let brokers = remaining.iter().filter(|member| member.controller.is_none());
+    let brokers = Vec::from_iter(brokers.map(|member| member.id));
+    let is_checked = commands.check.as_ref().is_some_and(|check| check.contains("--back"));
+
+    let mut obstacles = Vec::new();
+    for (id, answer) in log_dirs::encrypted_topics(cluster, &brokers).await {
+        match answer {
+            Ok(topics) if topics.is_empty() => {}
+            Ok(topics) => obstacles.push(format!(
+                "node {id}: Kafka cannot read the encrypted segments of {topics}. Next: {}",
+                support::ENCRYPTION.remedy
+            )),
+            Err(_) if is_checked => {}
+            Err(error) => obstacles.push(format!(
+                "node {id}: its files are not examined: {error}. Next: give --check, with {{back}}"
+            )),
+        }
+    }
+    obstacles
 }
 
 fn kept_line(plan: &Plan, target: Software) -> String {

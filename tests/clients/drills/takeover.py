@@ -152,10 +152,10 @@ class Drill:
         back = ["--back"] if program == KAFKA else []
         return ["takeover", *commands, *controllers, "--timeout", str(TIMEOUT), "--json", *back, *more]
 
-    def replace(self, program: str, *nodes: int) -> list[int]:
+    def replace(self, program: str, *nodes: int, more: tuple[str, ...] = ()) -> list[int]:
         """Has `vltava takeover` put a program on some nodes, or on all. Returns their order."""
         named = ["--nodes", ",".join(map(str, nodes))] if nodes else []
-        replaced: list[int] = json.loads(self.run(*self.takeover_options(program, *named)))["replaced"]
+        replaced: list[int] = json.loads(self.run(*self.takeover_options(program, *named, *more)))["replaced"]
         assert {self.cluster.servers[id_].runs for id_ in nodes or self.cluster.servers} == {program}
         self.await_progress()
         return replaced

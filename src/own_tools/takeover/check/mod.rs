@@ -88,6 +88,7 @@ pub(super) async fn obstacles_of_cluster(
     if back {
         // Ignore offline directories: a failed disk may be the reason to go back to Kafka.
         facts.offline_dirs.clear();
+        look::cluster::ask_own_features(cluster, &mut facts).await;
     }
     let way = if back { Way::Back(None) } else { Way::In };
     judge::cluster::judge(&facts, way, &Settings::new(), &mut findings);

@@ -8,7 +8,7 @@
 //! Vltava's tools and nodes also use this request for questions of their own, in tagged fields. A
 //! request with such a question gets only the answer to it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use crate::api::{captures, events, permissions, problems, undo, unread};
 use vltava_client::problems::attach_services;
 use vltava_log::log_dir::LogDir;
 use vltava_log::manager::LogManager;
+use vltava_log::names::ENCRYPTION_KEYS;
 use vltava_protocol::comparison::{Question, Subject};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::tag;
@@ -93,7 +94,29 @@ pub(crate) async fn handle(
         response.unknown_tags.push(tag::CAPTURES, encode(&statuses).as_bytes());
         return Ok(response);
     }
+    if request.unknown_tags.get(tag::ENCRYPTED).is_some() {
+        let topics = Vec::from_iter(topics_with_encrypted_files(&call).await?);
+        response.unknown_tags.push(tag::ENCRYPTED, topics.join(",").as_bytes());
+        return Ok(response);
+    }
     describe_directories(call, request).await
+}
+
+/// The topics that have data keys on this broker, whatever their settings are now. No log is opened.
+async fn topics_with_encrypted_files(call: &Call) -> Result<BTreeSet<String>, ErrorCode> {
+    let mut topics = BTreeSet::new();
+    let Some(logs) = &call.context.logs else { return Ok(topics) };
+    for (index, dir) in logs.dirs().iter().enumerate().filter(|(_, dir)| !dir.is_offline()) {
+        let mut replicas = call.context.partitions.all();
+        replicas.retain(|replica| replica.log_dir() == index);
+        let path = dir.path().to_owned();
+        let encrypted = dir.device().run(move || {
+            replicas.retain(|it| path.join(it.name.to_string()).join(ENCRYPTION_KEYS).exists());
+            replicas
+        });
+        topics.extend(encrypted.await?.iter().map(|replica| replica.name.topic.clone()));
+    }
+    Ok(topics)
 }
 
 /// Lists the requested replicas in each directory of `log.dirs`, and adds the node's problems.

@@ -213,11 +213,7 @@ pub(crate) async fn visit(
     facts.note("the cluster", asked);
     // Only Vltava has mirrors, fences and captures, so they matter only when going back to Kafka.
     if has_answered && way != Way::In {
-        ask_mirrors(&mut cluster, facts).await;
-        match vltava_client::captures::list(&mut cluster).await {
-            Ok(captures) => facts.captures = captures.into_iter().map(|it| it.name).collect(),
-            Err(error) => facts.note("the captures", Err(error)),
-        }
+        ask_own_features(&mut cluster, facts).await;
     }
 
     if has_answered {
@@ -233,6 +229,15 @@ pub(crate) async fn visit(
             .retain(|id, _| layout.brokers.contains_key(id) || layout.voters.contains_key(id));
     }
     has_answered
+}
+
+/// Notes the mirrors, fences and captures, which no setting of a topic shows.
+pub(crate) async fn ask_own_features(cluster: &mut Cluster, facts: &mut Facts) {
+    ask_mirrors(cluster, facts).await;
+    match vltava_client::captures::list(cluster).await {
+        Ok(captures) => facts.captures = captures.into_iter().map(|it| it.name).collect(),
+        Err(error) => facts.note("the captures", Err(error)),
+    }
 }
 
 /// Notes the topics that are mirrored from another cluster, and those that are fenced, which refuse
