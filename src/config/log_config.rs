@@ -71,6 +71,8 @@ pub struct LogConfig {
     pub index_interval_bytes: i32,
     /// fsync after so many messages.
     pub flush_messages: i64,
+    /// Whether the operator has chosen `flush_messages`, for the topic or for the broker.
+    pub is_flush_chosen: bool,
     /// fsync after so long.
     pub flush_ms: i64,
     /// How many bytes to keep; -1 for all.
@@ -186,7 +188,9 @@ impl LogConfig {
 
         let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
         let config = Self::from_values(&resolve(broker, &usable)).unwrap_or_default();
-        Self { encryption_off: config.encryption_off || is_emptied, ..config }
+        let is_flush_chosen =
+            usable.contains_key("flush.messages") || broker.is_set("log.flush.interval.messages");
+        Self { encryption_off: config.encryption_off || is_emptied, is_flush_chosen, ..config }
     }
 
     /// Builds the settings from the resolved value of each key. Fails if a value has the wrong type.
@@ -204,6 +208,7 @@ impl LogConfig {
             segment_index_bytes: read.int("segment.index.bytes")?,
             index_interval_bytes: read.int("index.interval.bytes")?,
             flush_messages: read.long("flush.messages")?,
+            is_flush_chosen: false,
             flush_ms: read.long("flush.ms")?,
 
             // Retention, limits and compaction.

@@ -323,7 +323,8 @@ impl Loading<'_> {
         // A topic that syncs its active segment may have been synced exactly up to a roll. The
         // previous segment's records are durable then, but its indexes may be incomplete: they are
         // only synced with the next segment's records.
-        if index > 0 && first.base_offset() == recovery_point && self.settings.syncs_records() {
+        let syncs_active = self.settings.syncs_records() || self.settings.syncs_sole_copy;
+        if index > 0 && first.base_offset() == recovery_point && syncs_active {
             self.complete_indexes(index - 1, recovery_point)?;
         }
 

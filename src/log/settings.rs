@@ -44,6 +44,8 @@ pub struct LogSettings {
     pub flush_messages: i64,
     /// `flush.ms`: sync records that are older than that.
     pub flush_ms: Millis,
+    /// Whether `acks=all` waits for a sync while no other replica is in sync: `flush.messages` is not set.
+    pub syncs_sole_copy: bool,
     /// `max.message.bytes`: the largest batch.
     pub max_message_bytes: u32,
     /// `preallocate`: reserve a whole segment at once.
@@ -109,6 +111,7 @@ impl Default for LogSettings {
             file_delete_delay_ms: 60_000,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
+            syncs_sole_copy: false,
             max_message_bytes: 1_048_588,
             preallocate: false,
             log_append_time: false,

@@ -71,6 +71,8 @@ pub(super) struct Site {
     pub(super) has_elr: bool,
     /// Whether each batch is synced before it is acknowledged. Then all machines may lose their power at once.
     pub(super) is_durable: bool,
+    /// Whether the nodes have `log.flush.interval.messages=1`. A single node is durable without it.
+    syncs_each: bool,
     /// A bit mask: bit `id % 8` says whether that node has its leaders stream records to it.
     streaming: usize,
     /// How the file systems and kernels of the machines behave.
@@ -109,7 +111,7 @@ impl Site {
             host: ip_in(subnet, id).to_string(),
             port: 9093,
         });
-        let is_durable = random.below(3) == 0;
+        let syncs_each = random.below(3) == 0;
 
         Self {
             cluster_id: Uuid::random().to_string(),
@@ -118,8 +120,9 @@ impl Site {
             initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
             // Without syncs a node may lose records, and without eligible leader replicas (ELR) it
             // could then be elected cleanly. So ELR is off only in some runs that sync each batch.
-            has_elr: !is_durable || random.below(4) > 0,
-            is_durable,
+            has_elr: !syncs_each || random.below(4) > 0,
+            is_durable: syncs_each || features.single_node,
+            syncs_each,
             // A bit mask of the nodes to which leaders stream records without waiting for each
             // fetch: no node, every node, or a random set.
             streaming: [0, usize::MAX, random.below(256)][random.below(3)],
@@ -485,8 +488,6 @@ fn config(id: NodeId, site: &Site) -> Config {
     let controllers = controller_list(site, is_dynamic);
     let quorum_key =
         if is_dynamic { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
-    // Sync after each batch, or never.
-    let flush = if site.is_durable { "1" } else { "9223372036854775807" };
     // Leaders may stream records to a follower without waiting for each fetch. `streaming` has a
     // bit for each node. A minimum round trip of 0 means always to stream, and -1 never.
     let is_streaming = site.streaming & (1 << (id % 8)) != 0;
@@ -518,7 +519,6 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("controller.quorum.auto.join.enable", auto_join),
         ("log.dirs", &disks),
         ("metadata.log.dir", METADATA),
-        ("log.flush.interval.messages", flush),
         ("replica.stream.min.round.trip.ms", stream_min_ms),
         ("group.share.record.lock.duration.ms", &lock_ms),
         ("group.share.delivery.count.limit", &limit),
@@ -526,6 +526,9 @@ fn config(id: NodeId, site: &Site) -> Config {
 
     // A later value of a key replaces an earlier one.
     let mut settings = settings.to_vec();
+    if site.syncs_each {
+        settings.push(("log.flush.interval.messages", "1"));
+    }
     if site.features.racks {
         settings.extend(with_racks);
     }

@@ -279,6 +279,13 @@ fn planted_journal_without_syncs_is_found() {
 }
 
 #[test]
+fn planted_sole_copy_without_syncs_is_found() {
+    let features = Features { single_node: true, ..Features::default() };
+    let round = &[Step::Wait, Step::Wait, Step::LosePower, Step::Revive];
+    must_find("sole-copy-not-synced", features, round, "was committed");
+}
+
+#[test]
 fn planted_snapshot_with_one_batch_is_found() {
     let features = Features { single_node: true, ..Features::default() };
     let round = &[Step::Wait, Step::RestartWithBatchesUnderWay];

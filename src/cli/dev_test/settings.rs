@@ -34,8 +34,10 @@ const FIXED: [&str; 13] = [
 ];
 
 /// The defaults that differ from a server's, so that tests do not wait.
-const DEFAULTS: [&str; 18] = [
+const DEFAULTS: [&str; 19] = [
     "serving.threads=2",
+    // The data does not outlive the test, so no record waits for a sync.
+    "log.flush.interval.messages=9223372036854775807",
     "broker.heartbeat.interval.ms=250",
     "broker.session.timeout.ms=3000",
     // A follower that learns of a new partition before its leader would delay the first record by a second.

@@ -9,12 +9,22 @@ use super::actor::committing::Commit;
 use super::inherited::to_report;
 use super::machine::{Altered, Progress, Proposal};
 use super::replica::Replica;
+use super::sole_copy::UntilSynced;
 use super::table::PartitionTable;
 use vltava_log::Log;
 use vltava_log::waiters::Watch;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// The result of [`Replica::commit`].
+pub(super) struct Committed {
+    pub(super) high_watermark: Offset,
+    /// Whether as many replicas are in sync as `min.insync.replicas` asks for.
+    pub(super) has_enough: bool,
+    /// The limits that apply because no other replica is in sync. They call for a sync.
+    pub(super) until_synced: Option<UntilSynced>,
+}
 
 impl Replica {
     /// Applies the partition's state from newer metadata. `now` is monotonic, as are all times here.
@@ -158,9 +168,9 @@ impl Replica {
         self.is_alone() || self.machine.lock().has_enough(self.settings().replication.isr_min)
     }
 
-    /// Moves the high watermark, given that the log is written up to `written`. Returns the high
-    /// watermark and whether enough replicas are in sync, or `None` if the metadata has changed
-    /// again.
+    /// Moves the high watermark, given that the log is written up to `written`. `if_sole` are
+    /// the limits that apply if no other replica is in sync. Returns `None` if the metadata has
+    /// changed again.
     ///
     /// Called by the owner of the log, in the leader epoch `epoch`. The first call in an epoch
     /// gives the state machine the log's offsets.
@@ -170,10 +180,14 @@ impl Replica {
         table: &PartitionTable,
         epoch: LeaderEpoch,
         written: Offset,
+        if_sole: Option<UntilSynced>,
         now: Millis,
-    ) -> Option<(Offset, bool)> {
+    ) -> Option<Committed> {
+        let readable_if_sole = if_sole.map_or(written, |limits| limits.readable_end.min(written));
         if self.is_alone() {
-            return Some((written, true));
+            // A limit takes back nothing that consumers may have read.
+            let high_watermark = readable_if_sole.max(log.view().high_watermark().min(written));
+            return Some(Committed { high_watermark, has_enough: true, until_synced: if_sole });
         }
 
         let limits = self.settings().replication;
@@ -199,8 +213,15 @@ impl Replica {
         if has_new_proposal {
             table.note_proposal(self.id);
         }
-        let high_watermark = machine.commit(written, now, limits)?;
-        Some((high_watermark, machine.has_enough(limits.isr_min)))
+
+        // Decided under the lock, so that the in-sync set cannot shrink before the commit.
+        let is_sole = !machine.has_others_in_sync();
+        let committable = if is_sole { readable_if_sole } else { written };
+        Some(Committed {
+            high_watermark: machine.commit(committable, now, limits)?,
+            has_enough: machine.has_enough(limits.isr_min),
+            until_synced: if is_sole { if_sole } else { None },
+        })
     }
 
     /// Whether the reopened log, which ended at `end_before` earlier, has lost records that other nodes rely on.

@@ -45,6 +45,8 @@
 //!   coordinator is asked.
 //! * An append is answered after the sync that `flush.messages` or `flush.ms` asks for, and with `acks=all` when all
 //!   replicas in sync have it. Consumers can read it then. No append overtakes one that waits.
+//! * Unless `flush.messages` is set, `acks=all` also waits for a sync while no other replica is in sync (`sole_copy`).
+//!   An append with `acks=1` never waits for that sync.
 //! * The leadership is checked when an append is written, not when its request arrives.
 //! * A log changes its log directory only after the controller has stored the new one.
 //! * No code here waits for the disk on a thread that serves requests.
@@ -88,6 +90,7 @@ pub mod reports;
 mod reused_names;
 pub(crate) mod settings;
 mod shrinking;
+mod sole_copy;
 mod standing;
 mod starting;
 pub mod status;

@@ -69,9 +69,12 @@ impl ReplicaSettings {
     pub(super) fn for_topic(self, topic: &str) -> Self {
         let log = match topic {
             // Sync every record of this topic: local segments are deleted on the strength of them.
-            REMOTE_LOG_TOPIC => {
-                LogSettings { tier: None, flush_messages: 1, ..(*self.log).clone() }
-            }
+            REMOTE_LOG_TOPIC => LogSettings {
+                tier: None,
+                flush_messages: 1,
+                syncs_sole_copy: false,
+                ..(*self.log).clone()
+            },
             _ if self.log.tier.is_some() && is_internal_topic(topic) => {
                 LogSettings { tier: None, ..(*self.log).clone() }
             }
@@ -239,6 +242,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         file_delete_delay_ms: config.file_delete_delay_ms,
         flush_messages: config.flush_messages,
         flush_ms: config.flush_ms,
+        syncs_sole_copy: !config.is_flush_chosen,
         max_message_bytes: unsigned(config.max_message_bytes),
         preallocate: config.preallocate,
         log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
@@ -275,6 +279,20 @@ mod tests {
         assert_eq!(topics.for_overrides(&broker, Some(&overrides)).log.segment_bytes, 3_000_000);
         let changed = Arc::new(Config::combined([("log.segment.bytes", "4000000")]));
         assert_eq!(topics.for_overrides(&changed, None).log.segment_bytes, 4_000_000);
+    }
+
+    #[test]
+    fn a_chosen_flush_setting_replaces_the_syncs_of_a_sole_copy() {
+        const NEVER: &str = "9223372036854775807";
+        let syncs = |broker: &[(&str, &str)], topic: &[(&str, &str)]| {
+            let broker = Arc::new(Config::combined(broker.iter().copied()));
+            let own = topic.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+            resolve(&broker, &own.collect()).log.syncs_sole_copy
+        };
+        assert!(syncs(&[], &[]));
+        assert!(syncs(&[], &[("flush.ms", "1000")]));
+        assert!(!syncs(&[], &[("flush.messages", NEVER)]));
+        assert!(!syncs(&[("log.flush.interval.messages", NEVER)], &[]));
     }
 
     #[test]

@@ -29,8 +29,13 @@ use vltava_protocol::types::{
 };
 use vltava_runtime::supervision::{Intensity, Port, Supervisor};
 
+/// The settings of a node that syncs only closed segments.
 pub(crate) fn config() -> Config {
-    Config::combined([("log.dirs", "/one,/two"), ("log.segment.bytes", "1048576")])
+    Config::combined([
+        ("log.dirs", "/one,/two"),
+        ("log.segment.bytes", "1048576"),
+        ("log.flush.interval.messages", "9223372036854775807"),
+    ])
 }
 
 /// A replica without an actor.

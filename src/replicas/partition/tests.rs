@@ -49,6 +49,7 @@ mod moves;
 mod old_records;
 mod past;
 mod removed;
+mod sole_copy;
 mod unsynced;
 
 const NOW: Millis = 1_700_000_000_000;

@@ -16,7 +16,7 @@ pub use points::{HoldGuard, hold, pass, plant};
 /// those with `disaster-` a run with a disaster, those with `table-` one with tables, those with `undo-` one with
 /// undo, and those with `group-` one with consumer groups.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 64] = [
+pub const PLANTED: [&str; 65] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -45,6 +45,7 @@ pub const PLANTED: [&str; 64] = [
     "sent-counts-as-written",
     "uncommitted-from-memory",
     "journal-not-synced",
+    "sole-copy-not-synced",
     "stale-bytes-beat-journal",
     "short-read-is-end",
     "full-follower-keeps-records",

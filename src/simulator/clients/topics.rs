@@ -108,8 +108,8 @@ fn draw_settings(client: &mut Client, topic: &str) -> Vec<(&'static str, &'stati
             ("segment.ms", *client.random.choose(&["1500", "4000", "12000"])),
             ("delete.retention.ms", *client.random.choose(&["3000", "3000", "86400000"])),
         ],
-        // This topic has a single replica, so each batch is synced.
-        PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
+        // This topic has a single replica, which syncs without being asked to.
+        PLUMS => &[("min.insync.replicas", "1")],
         _ => &[],
     };
     let mut settings = fixed.to_vec();

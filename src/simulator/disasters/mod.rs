@@ -144,6 +144,7 @@ impl Disaster {
         site.is_durable = false;
         site.has_elr = random.below(5) > 0;
         site.defaults = SETTINGS.to_vec();
+        site.defaults.push(("log.flush.interval.messages", "9223372036854775807"));
         event_log.note(format!("the disaster: {kind:?}, with applications {has_applications}"));
 
         let receipts = Rc::new(RefCell::new(Receipts::new(event_log.clone())));

@@ -2,7 +2,7 @@
 //! sync.
 //!
 //! `Machine` decides how far the high watermark goes. A partition with a single replica needs no decision: all that is
-//! written is committed.
+//! written is committed, after the sync that `sole_copy` may ask for.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use tokio::sync::oneshot;
 
 use super::{Answer, PartitionActor, PartitionSpec, State, Written};
 use crate::partition::append::{Acks, AppendResult};
+use crate::partition::leading::Committed;
+use crate::partition::sole_copy::{Demands, UntilSynced};
 use crate::partition::undo;
 use vltava_log::Log;
 use vltava_log::append::Appended;
@@ -20,7 +22,7 @@ use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, NONE, Offset};
 use vltava_runtime::faults;
 
-/// An append that is written, and waits for other replicas.
+/// An append that is written, and waits for other replicas, or for a sync in their place.
 struct Waiting {
     reply: oneshot::Sender<AppendResult>,
     appended: Appended,
@@ -37,11 +39,18 @@ pub(in crate::partition) struct Uncommitted {
     truncations: u64,
     /// The end offset of the records that are written, and synced if the topic requires it.
     committable_end: Offset,
+    demands: Demands,
 }
 
 impl Default for Uncommitted {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), epoch: NONE, truncations: 0, committable_end: 0 }
+        Self {
+            waiting: VecDeque::new(),
+            epoch: NONE,
+            truncations: 0,
+            committable_end: 0,
+            demands: Demands::default(),
+        }
     }
 }
 
@@ -51,6 +60,38 @@ impl Uncommitted {
             // An error means that the caller is gone.
             let _ = waiting.reply.send(Err(ErrorCode::NotLeaderOrFollower.into()));
         }
+    }
+
+    /// Forgets the appends whose callers are gone.
+    pub(super) fn forget_abandoned(&mut self) {
+        self.waiting.retain(|waiting| !waiting.reply.is_closed());
+    }
+
+    /// Notes which records of `group` need a sync if no other replica is in sync.
+    fn note_demands(&mut self, group: &Written) {
+        // Nobody is answered for a mirror's records, but they count as written with `acks=all`.
+        if group.answers.is_empty() {
+            self.demands.durable_end = group.end;
+        }
+        for answer in &group.answers {
+            let Ok(appended) = &answer.result else { continue };
+            let demand = match answer.acks {
+                Acks::Leader => &mut self.demands.readable_end,
+                Acks::All | Acks::AllWhenEnough => &mut self.demands.durable_end,
+            };
+            *demand = (appended.last_offset + 1).max(*demand);
+        }
+    }
+
+    /// The limits that apply to `log` if no other replica is in sync.
+    fn limits_if_sole(&self, log: &Log) -> Option<UntilSynced> {
+        // No sync passes a gap that a crash has left. The next append ends that state.
+        let can_sync = log.settings().syncs_sole_copy && log.gap().is_none();
+        // `is_planted` switches on a deliberate bug, which the simulator must find.
+        if !can_sync || faults::is_planted("sole-copy-not-synced") {
+            return None;
+        }
+        self.demands.limits(log.durable_end().min(log.log_end_offset()))
     }
 
     /// Checks, in debug builds, what must hold after each group of appends to a log that ends at `log_end`.
@@ -149,6 +190,7 @@ impl PartitionActor {
         if truncations != self.uncommitted.truncations {
             // A new leader's log lacked the uncommitted records, so they were truncated. Offsets may be reused.
             self.uncommitted.truncations = truncations;
+            self.uncommitted.demands = Demands::unknown(log.log_end_offset());
             self.uncommitted.refuse_all();
         }
 
@@ -168,10 +210,11 @@ impl PartitionActor {
         let end = log.log_end_offset();
         self.uncommitted.epoch = epoch;
         self.uncommitted.committable_end = end;
+        self.uncommitted.demands = Demands::unknown(end);
 
         // A sync may have failed on a full disk while this node was a follower, or when it opened the log.
         let is_sync_due = log.is_flush_due(self.spec.clock.now());
-        if is_sync_due || self.syncing || !self.unsynced.is_empty() {
+        if is_sync_due || self.sync_has_groups || !self.unsynced.is_empty() {
             // Even if the followers have the records, they must not be committed before they are on
             // this disk too.
             self.uncommitted.committable_end = log.durable_end().min(end);
@@ -199,7 +242,11 @@ impl PartitionActor {
         }
 
         self.uncommitted.committable_end = group.end;
-        if self.spec.replica.is_alone() && self.uncommitted.waiting.is_empty() {
+        self.uncommitted.note_demands(&group);
+        if self.spec.replica.is_alone()
+            && self.uncommitted.waiting.is_empty()
+            && self.uncommitted.limits_if_sole(log).is_none()
+        {
             // Without other replicas all that is written is committed. The producers are answered
             // before the consumers are woken.
             log.advance(group.end, || group.answers.into_iter().for_each(Answer::send));
@@ -238,7 +285,7 @@ impl PartitionActor {
         }
     }
 
-    /// Moves the high watermark as far as possible.
+    /// Moves the high watermark as far as possible, and starts the sync that a sole copy waits for.
     pub(in crate::partition) fn commit(&mut self, ctx: &mut Context<Self>) {
         let Leadership { may_lead: leads, epoch } = self.catch_up_with_leadership(ctx);
         let replica = &self.spec.replica;
@@ -249,16 +296,27 @@ impl PartitionActor {
         }
 
         let now = self.spec.clock.monotonic();
-        let Some((high_watermark, has_enough)) =
-            replica.commit(log, &self.spec.table, epoch, self.uncommitted.committable_end, now)
+        let uncommitted = &mut self.uncommitted;
+        let written = uncommitted.committable_end;
+        let if_sole = uncommitted.limits_if_sole(log);
+        let Some(Committed { high_watermark, has_enough, until_synced }) =
+            replica.commit(log, &self.spec.table, epoch, written, if_sole, now)
         else {
             return;
         };
-        let uncommitted = &mut self.uncommitted;
+
+        let answered_end = until_synced
+            .map_or(high_watermark, |limits| limits.acknowledged_end.min(high_watermark));
         if high_watermark > log.view().high_watermark() {
-            log.advance(high_watermark, || uncommitted.answer(high_watermark, has_enough));
+            log.advance(high_watermark, || uncommitted.answer(answered_end, has_enough));
         } else {
-            uncommitted.answer(high_watermark, has_enough);
+            uncommitted.answer(answered_end, has_enough);
+        }
+
+        // Groups in `unsynced` have a sync of their own coming.
+        let has_unsynced = log.durable_end() < log.log_end_offset();
+        if until_synced.is_some() && has_unsynced && self.unsynced.is_empty() && !log.is_failed() {
+            self.sync(ctx);
         }
     }
 }

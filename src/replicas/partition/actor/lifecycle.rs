@@ -201,7 +201,9 @@ impl PartitionActor {
 fn open(spec: &PartitionSpec) -> Result<Log, Error> {
     let now = spec.clock.now();
     let mut log = (spec.open)(&spec.replica, now)?;
-    if log.is_flush_due(now) {
+    // All records of a partition's only replica are readable as soon as its log is open.
+    let is_sole_copy = log.settings().syncs_sole_copy && spec.replica.is_alone();
+    if log.is_flush_due(now) || is_sole_copy {
         match log.flush(log.log_end_offset(), now) {
             // Tolerate a full disk or another resource shortage: a closed log could not free any space.
             Err(error) if !error.is_shortage() => return Err(error),

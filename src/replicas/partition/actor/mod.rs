@@ -119,6 +119,8 @@ pub(super) struct PartitionActor {
     pub(super) unsynced: Vec<Written>,
     /// Whether a sync is under way, or waits for its next attempt. There is one at a time.
     pub(super) syncing: bool,
+    /// Whether groups wait for the sync that is under way. Later groups must not overtake them.
+    pub(super) sync_has_groups: bool,
     /// Whether the last sync failed for lack of disk space or file descriptors.
     pub(super) is_short: bool,
     /// Whether the timer for `flush.ms` runs.
@@ -180,6 +182,7 @@ impl PartitionActor {
             uncommitted: Uncommitted::default(),
             unsynced: Vec::new(),
             syncing: false,
+            sync_has_groups: false,
             is_short: false,
             flush_timer: false,
             verifying: Verifying::default(),

@@ -44,6 +44,19 @@ impl PartitionActor {
         }
     }
 
+    /// Commits after a sync, or leaves that to the next actor if the log has moved. A commit may start the next sync,
+    /// so a busy partition would never find the moment to move.
+    pub(super) fn commit_or_follow_move(&mut self, ctx: &mut Context<Self>) {
+        if !self.may_hand_over() {
+            return self.commit(ctx);
+        }
+        Self::run_exclusively(ctx, |actor, ctx| {
+            actor.hand_over(ctx);
+            // Does nothing if the log is gone.
+            actor.commit(ctx);
+        });
+    }
+
     /// Leaves the open log and the waiting appends with the replica for the next actor, and stops.
     fn hand_over(&mut self, ctx: &mut Context<Self>) {
         if !self.may_hand_over() {

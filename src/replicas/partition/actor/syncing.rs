@@ -7,6 +7,9 @@
 //!
 //! With `flush.messages=1`, small groups wait for the journal of their disk instead (`log::journal`).
 //!
+//! The syncs of a sole copy (`sole_copy`) hold back no group: its appends are published, and those with `acks=all`
+//! wait in `committing`. They never use the journal, which would keep Kafka from starting after a crash.
+//!
 //! A sync that fails on a full disk is retried each second. Until it succeeds its appends are not answered; records
 //! that were published before can be read.
 
@@ -56,7 +59,7 @@ impl PartitionActor {
             return self.fail(ctx);
         }
 
-        if !due && !self.syncing {
+        if !due && !self.sync_has_groups && self.unsynced.is_empty() {
             return self.publish(written, ctx);
         }
         self.unsynced.push(written);
@@ -104,6 +107,7 @@ impl PartitionActor {
         let State::Open(log) = &mut self.state else { return };
         let end = log.log_end_offset();
         let groups = std::mem::take(&mut self.unsynced);
+        self.sync_has_groups = !groups.is_empty();
         // If the disk's journal can take the records, its sync replaces that of the log's files.
         if let Some(ticket) = journal(log) {
             return self.await_journal(ticket, groups, ctx);
@@ -112,7 +116,11 @@ impl PartitionActor {
         // There is no flush task if `upkeep_actor` has synced the log meanwhile.
         let task = match log.prepare_flush(end) {
             Ok(Some(task)) => task,
-            Ok(None) => return self.publish_all(groups, ctx),
+            Ok(None) => {
+                self.sync_has_groups = false;
+                self.publish_all(groups, ctx);
+                return self.spec.replica.request_commit();
+            }
             // The disk is full, or file descriptors are lacking. That may pass, so retry later.
             // `syncing` stays set until then, so that no later group overtakes these.
             Err(error) if error.is_shortage() => {
@@ -165,6 +173,7 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) {
         self.syncing = false;
+        let had_groups = std::mem::take(&mut self.sync_has_groups);
         // Any shortage of disk space or file descriptors is over.
         self.is_short = false;
         let State::Open(log) = &mut self.state else { return };
@@ -183,6 +192,10 @@ impl PartitionActor {
             let rest = std::mem::take(&mut self.unsynced);
             self.publish_all(rest, ctx);
         }
+        if !had_groups {
+            // The appends of a sole copy may have waited for this sync.
+            self.commit_or_follow_move(ctx);
+        }
     }
 
     fn publish_all(&mut self, groups: Vec<Written>, ctx: &mut Context<Self>) {
@@ -199,6 +212,7 @@ impl PartitionActor {
         groups.append(&mut self.unsynced);
         // Merge the waiting append groups: the shortage may last long, and appends keep coming.
         self.unsynced.extend(merge(groups));
+        self.uncommitted.forget_abandoned();
         ctx.run_later(SHORTAGE_RETRY, |actor, ctx| match &actor.state {
             State::Open(log) if log.needs_rewriting() => {
                 Self::run_exclusively(ctx, |actor, ctx| {
