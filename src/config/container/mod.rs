@@ -192,6 +192,8 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Res
         }
     }
 
+    sync_in_a_cluster(&mut start);
+
     // The data goes to the image's usual folder, unless a setting names another.
     if !start.settings.contains_key("log.dir") {
         start
@@ -245,6 +247,19 @@ fn add_packaged_settings(start: &mut Start) {
     if !unreplicated.is_empty() && !is_only_controller(start) {
         let names = unreplicated.join(", ");
         start.warnings.push(format!("as in bitnami/kafka, these settings default to 1: {names}"));
+    }
+}
+
+/// Makes a broker of a cluster sync each record, unless a setting says otherwise: all containers may lose their power
+/// at once. A single node needs no setting, since `acks=all` waits for a sync there anyway.
+fn sync_in_a_cluster(start: &mut Start) {
+    let setting = |name: &str| start.settings.get(name).map(|value| value.trim());
+    let is_broker = setting("process.roles").is_some_and(|roles| roles.contains("broker"));
+    let is_single = is_only_controller(start)
+        && setting("offsets.topic.replication.factor") == Some("1")
+        && setting("default.replication.factor").is_none_or(|factor| factor == "1");
+    if is_broker && !is_single {
+        protection::insert_default(&mut start.settings, "log.flush.interval.messages", "1");
     }
 }
 
