@@ -1,7 +1,8 @@
-//! Finds settings that protect records but have no effect where they stand.
+//! Compares the settings that protect records in the files of brokers and of controllers.
 //!
-//! Some of these settings are applied by the broker, and some by the controller. One that stands in the
-//! file of the other role is silently ignored, and so is one that a dynamic setting overrides. A value
+//! Some of these settings are applied by the broker, and some by the controller. If a broker's file has
+//! a safer value of a controller's setting, the broker enforces it. Any other line in the file of the
+//! wrong role is reported as having no effect, and so is one that a dynamic setting overrides. A value
 //! that equals the default is not reported.
 //!
 //! A line may be a leftover, so no remedy applies a value that could keep fewer records than the
@@ -21,6 +22,8 @@ const MIN_IN_SYNC: &str = "min.insync.replicas";
 const FACTOR: &str = "default.replication.factor";
 const PARTITIONS: &str = "num.partitions";
 pub(crate) const LEADER_RACKS: &str = "default.leader.racks";
+const DELETE: &str = "delete.topic.enable";
+const UNDO_WINDOW: &str = "undo.window.ms";
 const RETENTION_DEFAULT_MS: i64 = 168 * 3_600_000;
 
 /// The setting that pauses all deletions.
@@ -32,11 +35,11 @@ const CONTROLLER_SETTINGS: &[&str] = &[
     LEADER_RACKS,
     PARTITIONS,
     "auto.leader.rebalance.enable",
-    "delete.topic.enable",
+    DELETE,
     "healer.exclude.topics",
     "healer.level",
     "unclean.leader.election.enable",
-    "undo.window.ms",
+    UNDO_WINDOW,
 ];
 
 /// The settings that each broker applies.
@@ -63,17 +66,68 @@ impl Config {
     /// The partitions and the replicas of a topic that this broker creates on demand. A number that its file does not
     /// set is −1, which leaves it to the controller.
     pub fn size_on_demand(&self) -> (i32, i16) {
-        let if_set = |key, value| if self.originals().contains_key(key) { value } else { -1 };
-        let factor = if_set(FACTOR, self.default_replication_factor());
-        (if_set(PARTITIONS, self.num_partitions()), i16::try_from(factor).unwrap_or(i16::MAX))
+        let is_set = self.originals().contains_key(PARTITIONS);
+        (if is_set { self.num_partitions() } else { -1 }, self.added_replication_factor())
     }
 
-    /// The replicas of a topic that a feature adds: of the audit log, a streams group or a mirror. A 1 that is left
+    /// The replicas of a topic that this broker adds by itself, or −1 to leave them to the controller. A 1 that is left
     /// from a sample file does not overrule the controller.
     pub fn added_replication_factor(&self) -> i16 {
-        let (_, factor) = self.size_on_demand();
-        if factor > 1 { factor } else { -1 }
+        let factor = self.default_replication_factor();
+        if factor > 1 { i16::try_from(factor).unwrap_or(i16::MAX) } else { -1 }
     }
+
+    /// The partitions and the replicas that this broker gives to a topic whose creator leaves them open, if the
+    /// controller's defaults are `partitions` and `factor`. −1 leaves the number to the controller.
+    pub fn size_beside_controller(&self, (partitions, factor): (i32, i32)) -> (i32, i16) {
+        // More partitions are not safer, so they apply only if the controller has no number of its own.
+        let has_partitions = partitions == 1 && self.num_partitions() > 1;
+        let has_more_replicas = self.default_replication_factor() > factor;
+        (
+            if has_partitions { self.num_partitions() } else { -1 },
+            if has_more_replicas { self.added_replication_factor() } else { -1 },
+        )
+    }
+}
+
+/// The default numbers of partitions and of replicas by a controller's file, as [`in_file`] extracts it.
+pub fn size_in(controller_file: &Settings) -> (i32, i32) {
+    let number = |key| value_in(controller_file, key).parse().unwrap_or(1);
+    (number(PARTITIONS), number(FACTOR))
+}
+
+/// Whether this broker's file has a rule for topics that neither the cluster nor the controller's file has.
+pub fn has_own_rules(config: &Config, controller_file: &Settings) -> bool {
+    in_file(config).iter().any(|(key, rule)| {
+        is_rule(key)
+            && cluster_value(config, key).is_none()
+            && controller_file.get(key) != Some(rule)
+    })
+}
+
+/// The settings that a new cluster takes from this broker's file, because they are safer than those that it has got
+/// from its first controller. `controller_files` are those that the broker knows.
+pub fn for_new_cluster(config: &Config, controller_files: &[Settings]) -> Settings {
+    let mut settings = Settings::new();
+    let file = in_file(config);
+
+    let number = |text: &str| text.parse::<i64>().unwrap_or(0);
+    if let Some(wanted) = file.get(MIN_IN_SYNC)
+        && let Some((_, stored)) = cluster_value(config, MIN_IN_SYNC)
+        && number(wanted) > number(&stored)
+    {
+        settings.insert(MIN_IN_SYNC.to_owned(), wanted.clone());
+    }
+
+    let window_ms = file.get(UNDO_WINDOW).map_or(config.undo_initial_window_ms(), |ms| number(ms));
+    let is_window_open = !config.is_controller()
+        && !controller_files.is_empty()
+        && controller_files.iter().all(|file| !file.contains_key(UNDO_WINDOW))
+        && cluster_value(config, UNDO_WINDOW).is_none();
+    if is_window_open && window_ms > 0 {
+        settings.insert(UNDO_WINDOW.to_owned(), window_ms.to_string());
+    }
+    settings
 }
 
 /// A setting that has no effect where it stands.
@@ -160,7 +214,7 @@ fn may_keep_less(key: &str, value: &str, other: &str) -> bool {
     match key {
         PARTITIONS | "auto.create.topics.enable" | "auto.leader.rebalance.enable" => false,
         LEADER_RACKS | "healer.exclude.topics" | "healer.level" => false,
-        "delete.topic.enable" | "unclean.leader.election.enable" => value == "true",
+        DELETE | "unclean.leader.election.enable" => value == "true",
         PAUSED => value == "false",
         // Each policy deletes records that another one keeps.
         "log.cleanup.policy" => !value.is_empty(),
@@ -255,7 +309,6 @@ pub fn beside_controller(
             controller_file,
         ));
     }
-    ineffective.extend(undercut_replication_factor(config, &controller, controller_file));
     ineffective
 }
 
@@ -268,8 +321,15 @@ fn unused_in_broker_file(
 ) -> Vec<Ineffective> {
     // The message goes on with "has" and the controller's value.
     let holder = format!("{controller} decides while it is active, and");
+    let (partitions, factor) = config.size_beside_controller(size_in(controller_file));
+    let is_enforced = |key: &str| match key {
+        PARTITIONS => partitions != -1,
+        FACTOR => factor != -1,
+        _ => key == DELETE || is_rule(key),
+    };
     overruled(broker_file, "the node's file", |key| {
-        let controller_decides = is_controller_setting(key) && cluster_value(config, key).is_none();
+        let controller_decides =
+            is_controller_setting(key) && !is_enforced(key) && cluster_value(config, key).is_none();
         controller_decides.then(|| (holder.as_str(), value_in(controller_file, key)))
     })
 }
@@ -289,30 +349,6 @@ fn unused_in_controller_file(
     })
 }
 
-/// Reports the controller's `default.replication.factor` if the broker's file sets that to 1.
-///
-/// When a broker creates a topic on demand, it sends the replication factor of its own file, if
-/// that has one. The controller's default then does not apply.
-fn undercut_replication_factor(
-    config: &Config,
-    controller: &str,
-    controller_file: &Settings,
-) -> Option<Ineffective> {
-    let (_, broker_factor) = config.size_on_demand();
-    let factor = controller_file.get(FACTOR)?;
-    if broker_factor != 1 {
-        return None;
-    }
-
-    Some(Ineffective {
-        cause: format!(
-            "{FACTOR}={factor} in the file of {controller} has no effect on topics that this broker creates on \
-             demand: its own file has 1"
-        ),
-        remedy: "remove that line, and restart the broker".to_owned(),
-    })
-}
-
 /// The settings of this node's file that only the other role applies, for a check that cannot ask the other nodes.
 pub fn find_for_other_role(config: &Config) -> Vec<Ineffective> {
     let mut ineffective = Vec::new();
@@ -324,8 +360,8 @@ pub fn find_for_other_role(config: &Config) -> Vec<Ineffective> {
             (config.is_broker(), "brokers")
         };
         // Brokers use these too.
-        let of_both_roles = [FACTOR, LEADER_RACKS, PARTITIONS, "undo.window.ms"];
-        let is_used = has_role || of_both_roles.contains(&key.as_str());
+        let of_both_roles = [DELETE, FACTOR, LEADER_RACKS, PARTITIONS, UNDO_WINDOW];
+        let is_used = has_role || is_rule(key) || of_both_roles.contains(&key.as_str());
         if is_used || is_sample_line(key, value) || cluster_value(config, key).is_some() {
             continue;
         }
@@ -373,6 +409,16 @@ mod tests {
             Config::combined([("log.retention.hours", "1"), ("delete.topic.enable", "FALSE")]);
         let other = [("log.retention.ms", "3600000"), ("delete.topic.enable", "false")];
         assert_eq!(beside_controller(&one, (9, false), &in_file(&Config::combined(other))), []);
-        assert_eq!(beside_controller(&one, (9, false), &Settings::new()).len(), 1);
+        let longer = Config::combined([("log.retention.hours", "2")]);
+        assert_eq!(beside_controller(&one, (9, false), &in_file(&longer)).len(), 1);
+    }
+
+    #[test]
+    fn a_broker_raises_the_size_of_a_topic_but_never_lowers_it() {
+        let broker = Config::combined([(FACTOR, "3"), (PARTITIONS, "6")]);
+        assert_eq!(broker.size_beside_controller(size_in(&Settings::new())), (6, 3));
+        assert_eq!(broker.size_beside_controller((2, 5)), (-1, -1));
+        assert_eq!(beside_controller(&broker, (9, false), &Settings::new()), []);
+        assert_eq!(Config::combined([(FACTOR, "1")]).size_on_demand(), (-1, -1));
     }
 }

@@ -119,6 +119,8 @@ mod topic_configs;
 mod topics;
 mod undo;
 
+pub use topics::deletion_disabled;
+
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -307,7 +307,8 @@ fn parse_targets(request: &DeleteTopicsRequest) -> DeletionTargets {
     targets
 }
 
-fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
+/// The response to `request` under `delete.topic.enable=false`.
+pub fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
     // Clients before version 3 do not know TOPIC_DELETION_DISABLED.
     let code =
         if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };

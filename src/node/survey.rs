@@ -1,6 +1,8 @@
 //! Compares a broker's clock with the clocks of other nodes, for `replicas::deletions`, and its
 //! safety settings with those of the controllers.
 //!
+//! Gives a new cluster the safer values of the broker's file.
+//!
 //! Tells the operator of differences, and of paused deletions: in the log, in `cluster status` and
 //! in metrics. A node that is only a controller asks nobody, and logs the settings of its file that
 //! the cluster replaces.
@@ -14,13 +16,15 @@ use tokio::time::{Instant, sleep};
 use crate::connections::pool;
 use crate::parts::NodeParts;
 use crate::wiring::child;
+use vltava_client::admin::settings;
 use vltava_client::{Pool, survey};
 use vltava_config::dynamic::Settings;
 use vltava_config::safety::PAUSED;
 use vltava_config::{Config, safety};
+use vltava_metadata::configs::ResourceType;
 use vltava_metrics::Family;
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::types::{Millis, NodeId, host_port};
+use vltava_protocol::types::{Millis, NodeId, host_port, is_topic_of_nodes};
 use vltava_runtime::supervision::{Child, Handle, Task};
 use vltava_runtime::together::together;
 
@@ -68,6 +72,7 @@ async fn run(parts: Arc<NodeParts>) {
     let mut answers = Answers::new();
     let mut ask_at = Instant::now();
     let mut is_serving = false;
+    let mut is_cluster_new = false;
 
     loop {
         let peers = peers(&parts);
@@ -84,6 +89,7 @@ async fn run(parts: Arc<NodeParts>) {
                 answers.retain(|id, _| peers.contains_key(id));
             }
             answers.extend(fresh);
+            share_controller_files(&parts, &peers, &answers);
 
             // If there are peers but none has ever answered, `deletions` gets `None`, which says
             // that there are other clocks, but that they are unknown.
@@ -97,6 +103,9 @@ async fn run(parts: Arc<NodeParts>) {
         if is_serving {
             // A broker that serves has the cluster's current settings, which deletions need.
             deletions.begin();
+            if is_cluster_new {
+                is_cluster_new = !store_safer_settings(&parts).await;
+            }
             report(&parts, &answers);
         }
 
@@ -104,11 +113,50 @@ async fn run(parts: Arc<NodeParts>) {
             biased;
             () = parts.serving(), if !is_serving => {
                 is_serving = true;
+                is_cluster_new = has_no_topics_of_users(&parts);
                 ask_at = Instant::now();
             }
             () = sleep(TICK) => {}
         }
     }
+}
+
+/// Tells the handlers of requests what the controllers' files say. A controller that does not answer keeps its entry.
+fn share_controller_files(parts: &NodeParts, peers: &BTreeMap<NodeId, Peer>, answers: &Answers) {
+    let mut files = parts.context.controller_files.lock();
+    files.retain(|id, _| peers.get(id).is_some_and(|peer| peer.is_voter));
+    for (id, answer) in answers {
+        match answer.as_ref().and_then(|answer| answer.settings.clone()) {
+            Some(file) => files.insert(*id, file),
+            None => files.remove(id),
+        };
+    }
+}
+
+fn has_no_topics_of_users(parts: &NodeParts) -> bool {
+    let own = [parts.config.audit_log_topic(), parts.config.schema_registry_topic()];
+    let image = parts.image.load();
+    let mut names = image.topics.names().map(|name| &**name);
+    names.all(|name| is_topic_of_nodes(name) || own.contains(&name))
+}
+
+/// Stores for a new cluster the values of this broker's file that are safer than those of the first controller. In an
+/// older cluster the stored values may be an operator's choice. Returns `false` if no controller has answered.
+async fn store_safer_settings(parts: &NodeParts) -> bool {
+    let files = Vec::from_iter(parts.context.controller_files.lock().values().cloned());
+    let safer = safety::for_new_cluster(&parts.current.load(), &files);
+    for (key, value) in safer {
+        let change = settings::change(ResourceType::BROKER.0, "", [(key.clone(), Some(value))]);
+        let request = settings::alter_request(vec![change]);
+        let Ok(response) = parts.context.controller.send(request).await else { return false };
+        match response.responses.first().filter(|result| result.error_code != 0) {
+            Some(refusal) => {
+                tracing::warn!(key, why = ?refusal.error_message, "the new cluster does not take this setting of the broker's file");
+            }
+            None => tracing::info!(key, "the new cluster takes this setting of the broker's file"),
+        }
+    }
+    true
 }
 
 /// The nodes to ask: all voters, and a few brokers. These are the next ones after this node by id,

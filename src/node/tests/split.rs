@@ -4,7 +4,7 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use super::builders::{metadata_of, set_configs};
+use super::builders::{delete_topic, metadata_of, set_configs};
 use super::harness::{Node, environment, session};
 use super::peer::Peer;
 use super::requests::{CREATE, create};
@@ -89,6 +89,41 @@ fn a_broker_forwards_requests_for_the_controller() {
         the_controller_names_itself(&controller).await;
         nobody_waits_for_the_metadata_log(&broker).await;
         broker.stop().await;
+        controller.stop().await;
+    });
+}
+
+#[test]
+fn safer_values_apply_although_only_the_brokers_have_them() {
+    actix_rt::System::new().block_on(async {
+        let (split, controller) = Split::start(&[]).await;
+        let own = [
+            ("default.replication.factor", "2"),
+            ("num.partitions", "3"),
+            ("min.insync.replicas", "2"),
+            ("undo.initial.window.ms", "60000"),
+            ("delete.topic.enable", "false"),
+            ("topic.rule.wide", "partitions > 1"),
+        ];
+        let broker = split.broker("2", &own).await;
+        let other = split.broker("3", &own).await;
+        until(|| {
+            let config = broker.parts.current.load();
+            config.min_insync_replicas() == 2 && config.undo_window_ms() == 60_000
+        })
+        .await;
+
+        let mut request = create("orders", -1, &[]);
+        request.topics[0].replication_factor = -1;
+        let created = broker.answer(&request, CREATE).await.topics.remove(0);
+        assert_eq!((created.num_partitions, created.replication_factor), (3, 2), "{created:?}");
+        let narrow = broker.answer(&create("narrow", 1, &[]), CREATE).await;
+        assert_eq!(narrow.topics[0].error_code, ErrorCode::PolicyViolation.code());
+        let deleted = broker.answer(&delete_topic("orders"), 6).await;
+        assert_eq!(deleted.responses[0].error_code, ErrorCode::TopicDeletionDisabled.code());
+
+        other.abandon().await;
+        broker.abandon().await;
         controller.stop().await;
     });
 }

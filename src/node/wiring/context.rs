@@ -107,6 +107,7 @@ pub(crate) fn build(
             tenants: Default::default(),
             serving: Default::default(),
             notices: Mutex::default(),
+            controller_files: Mutex::default(),
             health_checks: Default::default(),
             metrics,
             listeners: Mutex::default(),

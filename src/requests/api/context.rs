@@ -437,6 +437,8 @@ pub struct Context {
     pub serving: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>>,
     /// Lines for `cluster status` about clocks, settings without effect and paused deletions.
     pub notices: Mutex<Vec<String>>,
+    /// The safety settings in the files of the other controllers, as far as they have told them.
+    pub controller_files: Mutex<BTreeMap<NodeId, vltava_config::dynamic::Settings>>,
     /// The latest results of the node's periodic health checks.
     pub health_checks: super::outlook::HealthCheckResults,
     /// The group coordinator's shards.

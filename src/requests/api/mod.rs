@@ -112,6 +112,7 @@ mod software;
 mod standby;
 pub(crate) mod throttle;
 mod time_slice;
+mod topic_defaults;
 mod topic_rules;
 pub mod transactions;
 mod undo;

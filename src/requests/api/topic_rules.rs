@@ -1,6 +1,7 @@
-//! Applies the rules for topics before a request is forwarded to a controller of Kafka, which knows none.
+//! Applies the rules for topics before a request is forwarded to a controller that does not know them: one of Kafka,
+//! or one whose file lacks a rule of this broker's file.
 //!
-//! The checks are the controller's own, on this broker's metadata and file. A Vltava controller is left to make them
+//! The checks are the controller's own, on this broker's metadata and file. Any other controller is left to make them
 //! itself: it has the latest state. While no controller answers, a broker never reports a violation,
 //! because the defaults in its file may differ from those by which the controller will judge.
 
@@ -8,9 +9,9 @@ use std::sync::Arc;
 
 use super::config_changes::current_config;
 use super::context::{Call, Context};
-use super::permissions;
-use vltava_config::Config;
+use super::{permissions, topic_defaults};
 use vltava_config::topic_rules::{Topic, TopicRules};
+use vltava_config::{Config, safety};
 use vltava_controller::topic_rules::{check_new_topic, check_partition_count, check_reassignment};
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
@@ -25,10 +26,6 @@ use vltava_protocol::wire::messages::create_partitions::{
 use vltava_protocol::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };
-
-/// The version of the CreateTopics request that asks for the controller's defaults.
-const PROBE_VERSION: i16 = 7;
-const PROBE_TIMEOUT_MS: i32 = 5_000;
 
 /// The metadata and the configuration by which this broker applies the rules.
 struct LocalRules {
@@ -47,7 +44,10 @@ impl LocalRules {
 
         let runs_vltava = context.controller.runs_vltava().await;
         // A request waits for the next active controller, which is one of the registered ones.
-        if runs_vltava.unwrap_or_else(|| all_controllers_run_vltava(&image)) {
+        let knows_rules = runs_vltava.unwrap_or_else(|| all_controllers_run_vltava(&image));
+        let lacks_some = topic_defaults::controller_file(context)
+            .is_some_and(|file| safety::has_own_rules(&config, &file));
+        if knows_rules && !lacks_some {
             return None;
         }
         Some(Self { image, config, has_controller: runs_vltava.is_some() })
@@ -103,8 +103,9 @@ pub(super) async fn take_out_refused_topics(
     let Some(rules) = LocalRules::find(context).await else { return Vec::new() };
     let is_new = |topic: &CreatableTopic| rules.image.topics.by_name(&topic.name).is_none();
     let new_topics = request.topics.iter().filter(|topic| is_new(topic));
+    let own_defaults = (rules.config.num_partitions(), rules.config.default_replication_factor());
     let (default_partitions, default_replicas) =
-        find_defaults(context, &rules.config, new_topics).await;
+        topic_defaults::of_controller(context, new_topics).await.unwrap_or(own_defaults);
 
     let check = |topic: &CreatableTopic| {
         // Clients rely on TOPIC_ALREADY_EXISTS for a topic that is older than the rule.
@@ -137,44 +138,6 @@ pub(super) async fn take_out_refused_topics(
 /// A number of partitions or replicas from a request, in which −1 stands for the default.
 fn count_or_default(given: i32, default: i32) -> usize {
     usize::try_from(if given == -1 { default } else { given }).unwrap_or(0)
-}
-
-/// Returns the default numbers of partitions and of replicas.
-///
-/// The defaults are in the controller's configuration. So if one of `topics` needs them, the
-/// controller is asked to validate such a topic. Otherwise, or if it does not tell them, this
-/// broker's values count.
-async fn find_defaults<'a>(
-    context: &Context,
-    config: &Config,
-    mut topics: impl Iterator<Item = &'a CreatableTopic>,
-) -> (i32, i32) {
-    let local_defaults = (config.num_partitions(), config.default_replication_factor());
-    let Some(example) = topics.find(|topic| {
-        topic.assignments.is_empty()
-            && (topic.num_partitions == -1 || topic.replication_factor == -1)
-    }) else {
-        return local_defaults;
-    };
-
-    let name = example.name.clone();
-    let topic =
-        CreatableTopic { name, num_partitions: -1, replication_factor: -1, ..Default::default() };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: PROBE_TIMEOUT_MS,
-        validate_only: true,
-        ..Default::default()
-    };
-    let asker = context.own_request(PROBE_VERSION, PROBE_TIMEOUT_MS.into());
-    let response = context.controller.send_with(request, asker).await;
-
-    match response.ok().and_then(|mut response| response.topics.pop()) {
-        Some(topic) if topic.num_partitions > 0 && topic.replication_factor > 0 => {
-            (topic.num_partitions, topic.replication_factor.into())
-        }
-        _ => local_defaults,
-    }
 }
 
 /// Removes the topics that would break a rule with more partitions, and returns their results.

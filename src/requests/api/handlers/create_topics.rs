@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::only_vltava::refuse_diskless;
-use crate::api::{forward, permissions, topic_rules, undo};
+use crate::api::{forward, permissions, topic_defaults, topic_rules, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::METADATA_TOPIC;
 use vltava_protocol::wire::messages::create_topics::{
@@ -34,6 +34,11 @@ pub(crate) async fn handle(call: Call, mut request: CreateTopicsRequest) -> Crea
     let times_named = 1;
     let names = request.topics.iter().map(|topic| (topic.name.as_str(), times_named));
     call.prefetch_decisions(&permissions::CREATE_TOPICS_CONFIGS, names).await;
+
+    // A request on a controller's listener was completed by the broker that has forwarded it.
+    if !call.session.is_on_controller_listener() {
+        topic_defaults::apply_own(&call.context, &mut request).await;
+    }
 
     // Take out the topics that this node refuses: restores by `vltava undo` without the permission,
     // diskless topics that some broker cannot serve, and topics that break the operator's rules.

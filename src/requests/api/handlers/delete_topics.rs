@@ -24,10 +24,13 @@ const STRICT_SINCE: i16 = 5;
 /// Refuses the topics that the caller may not delete and the schema registry's topic, and forwards
 /// the others.
 pub(crate) async fn handle(call: Call, mut request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    // The controller's file may lack the setting, so this node refuses by itself.
+    if !call.context.config.load().delete_topic_enable() {
+        return vltava_controller::deletion_disabled(&request, call.version);
+    }
+
     let mut denied = Vec::new();
-    // If deletion is disabled, the controller refuses all topics, whatever the permissions are.
-    let enabled = call.context.config.load().delete_topic_enable();
-    if enabled && !call.may_cluster(&permissions::DELETE_ANY_TOPIC).await {
+    if !call.may_cluster(&permissions::DELETE_ANY_TOPIC).await {
         denied = take_denied(&call, &mut request).await;
         if request.topic_names.is_empty() && request.topics.is_empty() {
             return DeleteTopicsResponse { responses: denied, ..Default::default() };
