@@ -117,7 +117,9 @@ async fn check_loggers<'a>(
     Err(Exception::plain(format!("Invalid broker logger(s): {names}")))
 }
 
-/// Parses `a=b,c=[d,e]`. Brackets group a value with commas and are not part of it.
+/// Parses `a=b,c=[d,e]`. Brackets around a value group it, and are not part of it.
+///
+/// Kafka's tool drops all other brackets too, which would change passwords, patterns and addresses.
 fn parse(text: &str) -> Result<Properties, Exception> {
     // Split at the commas outside brackets.
     let mut parts = vec![String::new()];
@@ -149,10 +151,28 @@ fn parse(text: &str) -> Result<Properties, Exception> {
                 "--add-config takes K=V,K=V. A value with commas goes in brackets: K=[A,B].",
             ));
         };
-        let value = value.replace(['[', ']'], "");
-        properties.push((name.trim().to_owned(), value.trim().to_owned()));
+        properties.push((name.trim().to_owned(), ungrouped(value)?.to_owned()));
     }
     Ok(properties)
+}
+
+/// Returns `value` without the brackets and the spaces around it.
+fn ungrouped(value: &str) -> Result<&str, Exception> {
+    let value = value.trim();
+    if let Some(inner) = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        // A SCRAM credential ends with its password, of which a last space is a part.
+        let is_credential = inner.starts_with("password=") || inner.starts_with("iterations=");
+        return Ok(if is_credential { inner } else { inner.trim() });
+    }
+
+    // The value is not repeated: it may be a password.
+    if value.matches('[').count() != value.matches(']').count() {
+        return Err(Exception::plain(
+            "A value of --add-config has a bracket without its partner. Put the whole value in brackets, or use \
+             --add-config-file.",
+        ));
+    }
+    Ok(value)
 }
 
 #[cfg(test)]
@@ -170,6 +190,20 @@ mod tests {
         assert!(parse("a").is_err() && parse("").is_err() && parse("a=1,,b=2").is_err());
         let twice = parse("b=1,a=2,b=3").map(keep_last_values);
         assert_eq!(twice, Ok(vec![pair("a", "2"), pair("b", "3")]));
+    }
+
+    #[test]
+    fn a_value_keeps_the_brackets_within_it() {
+        for (text, value) in [
+            ("k=[password=ab[cd]ef]", "password=ab[cd]ef"),
+            ("k=[iterations=8192,password=a]b ]", "iterations=8192,password=a]b "),
+            ("k=[password=a[]", "password=a["),
+            ("k= [ A://[::1]:1,B://:2 ] ", "A://[::1]:1,B://:2"),
+            ("k=a[0-9]+", "a[0-9]+"),
+        ] {
+            assert_eq!(parse(text), Ok(vec![("k".to_owned(), value.to_owned())]), "{text}");
+        }
+        assert!(parse("k=[a,b,l=1").is_err());
     }
 
     #[test]

@@ -382,24 +382,14 @@ fn record_text(record: &MetadataRecord, version: MetadataVersion) -> String {
                 record.name, record.feature_level
             )
         }
+        // Kafka prints the salt and the keys, with which a reader of the output could guess the password.
         MetadataRecord::UserScramCredential(record) => format!(
-            "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, \
-             iterations={})",
-            record.name,
-            record.mechanism,
-            java_bytes(&record.salt),
-            java_bytes(&record.stored_key),
-            java_bytes(&record.server_key),
-            record.iterations
+            "UserScramCredentialRecord(name='{}', mechanism={}, iterations={})",
+            record.name, record.mechanism, record.iterations
         ),
         other => format!("{other:?}"),
     };
     format!("ApiMessageAndVersion({body} at version {record_version})")
-}
-
-/// An array of signed bytes, as Java prints it.
-fn java_bytes(bytes: &[u8]) -> String {
-    format!("{:?}", bytes.iter().map(|&byte| byte.cast_signed()).collect::<Vec<_>>())
 }
 
 /// The cluster id in a node's log directories; none if they are new. An unreadable directory is skipped, but is an

@@ -208,13 +208,17 @@ fn credentials_are_checked() {
         assert!(found.contains(complaint), "{argument}: {found}");
     }
     let record = scram::record("SCRAM-SHA-256=[name=a,salt=N3E=,saltedpassword=YCE=]").unwrap();
+    let MetadataRecord::UserScramCredential(credential) = &record else { panic!("a credential") };
+    // The values of Kafka's own tool.
+    let signed = |bytes: &[u8]| bytes.iter().map(|byte| byte.cast_signed()).collect::<Vec<_>>();
+    assert_eq!(signed(&credential.salt), [55, 113]);
+    assert_eq!(signed(&credential.stored_key[..8]), [-24, -19, 126, 121, -88, -128, 49, 106]);
+    assert_eq!(signed(&credential.server_key[..8]), [-51, -17, 17, 77, -127, 62, -36, 106]);
     let text = bootstrap_text(&[record], MetadataVersion::LATEST);
-    // The output of Kafka's own tool.
     assert!(
-        text.contains("salt=[55, 113], storedKey=[-24, -19, 126, 121, -88, -128, 49, 106,"),
-        "{text}"
+        text.contains("Record(name='a', mechanism=1, iterations=4096)"),
+        "it has a key: {text}"
     );
-    assert!(text.contains("serverKey=[-51, -17, 17, 77, -127, 62, -36, 106,"), "{text}");
 }
 
 #[test]
