@@ -66,28 +66,36 @@ pub(super) async fn check(job: &Job, existing: &Members) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Makes each Secret of the plan that does not exist, with a random password.
+/// Gives a random password to each Secret of the plan that does not exist, or is left from a deleted
+/// user.
 pub(super) async fn make(job: &Job) -> Result<(), Failure> {
     for name in &job.plan.passwords {
         let metadata = record::lasting_metadata(&job.plan, name);
-        if let Some(secret) = job.kubernetes.get(SECRETS, name).await? {
-            // Earlier releases have made it without the annotations.
-            let is_bare =
-                job.plan.has_release_labels(&secret) && secret["metadata"]["annotations"].is_null();
-            if is_bare && job.plan.is_current() {
-                job.kubernetes.patch(SECRETS, name, &json!({"metadata": metadata})).await?;
+        let present = job.kubernetes.get(SECRETS, name).await?;
+        if let Some(secret) = &present {
+            // A Secret that somebody has made by hand has the password that they want.
+            let is_own = job.plan.has_release_labels(secret);
+            if !is_own || !job.record().retired.contains(name) {
+                // Earlier releases have made it without the annotations.
+                if is_own && secret["metadata"]["annotations"].is_null() && job.plan.is_current() {
+                    job.kubernetes.patch(SECRETS, name, &json!({"metadata": metadata})).await?;
+                }
+                continue;
             }
-            continue;
         }
 
         let mut random = [0_u8; 16];
         getrandom::fill(&mut random).map_err(|error| Failure::new(error.to_string()))?;
-        let password = format!("{:032x}", u128::from_be_bytes(random));
-        let secret = json!({"metadata": metadata, "stringData": {"password": password}});
-        job.kubernetes.create(SECRETS, &secret).await?;
+        let password = STANDARD.encode(format!("{:032x}", u128::from_be_bytes(random)));
+        let secret = json!({"metadata": metadata, "data": {"password": password}});
+        if present.is_some() {
+            job.kubernetes.patch(SECRETS, name, &secret).await?;
+        } else {
+            job.kubernetes.create(SECRETS, &secret).await?;
+        }
         say(&format!("Secret {name} has a new password\n"));
     }
-    Ok(())
+    job.note(|record| record.retired.retain(|name| !job.plan.passwords.contains(name))).await
 }
 
 /// Reads the password of `user` from its Secret.

@@ -25,6 +25,9 @@ pub(super) struct Record {
     pub(super) users: Users,
     /// The Secrets whose passwords are in use.
     pub(super) passwords: BTreeSet<String>,
+    /// The Secrets of deleted users. A later user of the same name must not get their passwords.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) retired: BTreeSet<String>,
     /// The node that each pod's claim belongs to.
     pub(super) volumes: BTreeMap<String, Member>,
     /// The pods whose nodes have left the cluster.

@@ -26,7 +26,18 @@ use vltava_tools::say;
 pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failure> {
     // Note which Secrets are in use. If one goes missing, a later Job then fails, instead of making
     // a new password that would shut the clients out.
-    job.note(|record| record.passwords = job.plan.passwords.iter().cloned().collect()).await?;
+    job.note(|record| {
+        let in_use = job.plan.passwords.iter().cloned().collect();
+        let former = std::mem::replace(&mut record.passwords, in_use);
+        for name in record.users.keys() {
+            let secret = format!("{}-user-{name}", job.plan.name);
+            let stays = job.plan.users.iter().flatten().any(|user| user.name == *name);
+            if !stays && former.contains(&secret) {
+                record.retired.insert(secret);
+            }
+        }
+    })
+    .await?;
     // The plan has no list of users if the cluster has no authentication.
     let Some(users) = &job.plan.users else { return Ok(()) };
     let wanted: Users = users
