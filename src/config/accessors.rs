@@ -102,6 +102,7 @@ accessors! {
     pub iceberg_catalog_token: secret = "iceberg.catalog.token";
     pub iceberg_catalog_truststore_location: text = "iceberg.catalog.truststore.location";
     pub iceberg_catalog_uri: text = "iceberg.catalog.uri";
+    pub iceberg_catalog_plaintext_passwords: bool = "iceberg.catalog.plaintext.passwords";
     pub iceberg_catalog_warehouse: text = "iceberg.catalog.warehouse";
     pub iceberg_commit_interval_ms: i32 = "iceberg.commit.interval.ms";
     pub iceberg_location: text = "iceberg.location";
@@ -399,6 +400,7 @@ accessors! {
     pub console_oidc_client_id: text = "console.oidc.client.id";
     pub console_oidc_client_secret: secret = "console.oidc.client.secret";
     pub console_oidc_issuer_url: text = "console.oidc.issuer.url";
+    pub console_oidc_plaintext_passwords: bool = "console.oidc.plaintext.passwords";
     pub console_oidc_redirect_url: text = "console.oidc.redirect.url";
     pub console_oidc_refresh_interval_ms: i32 = "console.oidc.refresh.interval.ms";
     pub console_oidc_scopes: list = "console.oidc.scopes";
@@ -406,6 +408,7 @@ accessors! {
     pub console_oidc_truststore_password: secret = "console.oidc.ssl.truststore.password";
     pub console_oidc_truststore_type: text = "console.oidc.ssl.truststore.type";
     pub console_plaintext_passwords: bool = "console.plaintext.passwords";
+    pub login_shared_users: list = "login.shared.users";
     pub console_security_protocol: text = "console.security.protocol";
 
     // The schema registry, and records over HTTP.

@@ -54,6 +54,8 @@ pub enum Login {
 pub struct Settings {
     /// Vault's URL.
     pub address: String,
+    /// Whether Vault may be on another machine without TLS.
+    pub allows_plaintext: bool,
     /// The namespace of all requests.
     pub namespace: Option<String>,
     /// The file with the CAs of Vault's certificate. `None` means the system's CAs.
@@ -99,6 +101,8 @@ impl Settings {
 
         Ok(Self {
             address,
+            allows_plaintext: get("vault.plaintext.passwords")
+                .is_some_and(|text| text.eq_ignore_ascii_case("true")),
             namespace: get("vault.namespace").or_else(|| variable("VAULT_NAMESPACE")),
             authorities: get("vault.ca.file").or_else(|| variable("VAULT_CACERT")),
             login,

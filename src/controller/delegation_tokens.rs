@@ -4,7 +4,8 @@
 //! nodes have. So the records contain no secret.
 //!
 //! A token expires at its expiration time unless it is renewed, and at its maximum lifetime in any case. Expired tokens
-//! are removed every `delegation.token.expiry.check.interval.ms`.
+//! are removed every `delegation.token.expiry.check.interval.ms`. Those of a deleted user are removed by
+//! [`scram`](crate::scram).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -102,7 +103,7 @@ fn token_record(token: &DelegationToken) -> VersionedRecord {
     (MetadataRecord::DelegationToken(token.into()), 0)
 }
 
-fn removal_record(token_id: &str) -> VersionedRecord {
+pub(crate) fn removal_record(token_id: &str) -> VersionedRecord {
     let record =
         RemoveDelegationTokenRecord { token_id: token_id.to_owned(), ..Default::default() };
     (MetadataRecord::RemoveDelegationToken(record), 0)

@@ -5,13 +5,17 @@
 //!
 //! A request may change each user once, whatever the mechanism, because the result of two changes would depend on their
 //! order.
+//!
+//! A user whose last credential is deleted loses its delegation tokens too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::delegation_tokens::removal_record;
 use crate::requests::{Decision, code_and_message, take_records};
 use vltava_metadata::Image;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::principal::Principal;
 use vltava_protocol::wire::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -61,7 +65,35 @@ pub(crate) fn alter(
             ..Default::default()
         });
     }
-    Decision::atomic(records, AlterUserScramCredentialsResponse { results, ..Default::default() })
+
+    let response = AlterUserScramCredentialsResponse { results, ..Default::default() };
+    let mut removals = token_removals(image, &records);
+    if removals.is_empty() {
+        return Decision::atomic(records, response);
+    }
+    // The tokens may be too many for one batch. They go first, so that a request that is cut off
+    // leaves the credential, and can be repeated.
+    removals.append(&mut records);
+    Decision::non_atomic(removals, response)
+}
+
+/// The records that remove the tokens of each user whose last credential is deleted in `records`.
+/// That includes the tokens which the user has requested for others, because it knows their secrets.
+fn token_removals(image: &Image, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    let mut deleted = BTreeSet::new();
+    for (record, _) in records {
+        if let MetadataRecord::RemoveUserScramCredential(removal) = record
+            && image.scram.count_for(&removal.name) == 1
+        {
+            deleted.insert(Principal::user(&removal.name).to_string());
+        }
+    }
+
+    let tokens = image.delegation_tokens.values();
+    tokens
+        .filter(|token| deleted.contains(&token.owner) || deleted.contains(&token.requester))
+        .map(|token| removal_record(&token.token_id))
+        .collect()
 }
 
 fn unacceptable(why: &str) -> ApiError {
@@ -127,7 +159,7 @@ mod tests {
 
     use super::*;
     use vltava_metadata::{Delta, MetadataVersion};
-    use vltava_protocol::wire::stored::metadata::FeatureLevelRecord;
+    use vltava_protocol::wire::stored::metadata::{DelegationTokenRecord, FeatureLevelRecord};
 
     fn set(name: &str, mechanism: i8, iterations: i32) -> ScramCredentialUpsertion {
         ScramCredentialUpsertion {
@@ -144,8 +176,7 @@ mod tests {
         ScramCredentialDeletion { name: name.to_owned(), mechanism, ..Default::default() }
     }
 
-    #[test]
-    fn credentials_change_as_kafka_changes_them() {
+    fn new_cluster() -> Delta {
         let mut delta = Delta::new(&Image::default());
         let level = FeatureLevelRecord {
             name: "metadata.version".to_owned(),
@@ -153,6 +184,40 @@ mod tests {
             ..Default::default()
         };
         delta.replay(&MetadataRecord::FeatureLevel(level)).expect("a level");
+        delta
+    }
+
+    #[test]
+    fn tokens_go_with_the_last_credential_of_their_owner_or_requester() {
+        let mut delta = new_cluster();
+        for (id, owner, requester) in [("a", "u", "v"), ("b", "v", "u"), ("c", "v", "v")] {
+            let token = DelegationTokenRecord {
+                token_id: id.to_owned(),
+                owner: format!("User:{owner}"),
+                requester: format!("User:{requester}"),
+                ..Default::default()
+            };
+            delta.replay(&MetadataRecord::DelegationToken(token)).expect("a token");
+        }
+        for (deletions, upsertions, left) in [
+            (vec![], vec![set("u", 1, 4096)], "abc"),
+            (vec![], vec![set("u", 1, 8192)], "abc"),
+            (vec![], vec![set("u", 2, 4096)], "abc"),
+            (vec![delete("u", 1), delete("v", 1)], vec![], "abc"),
+            (vec![delete("u", 2)], vec![], "c"),
+        ] {
+            let request =
+                AlterUserScramCredentialsRequest { deletions, upsertions, ..Default::default() };
+            for (record, _) in &alter(delta.image(), &request).records {
+                delta.replay(record).expect("a record that fits");
+            }
+            assert_eq!(delta.image().delegation_tokens.keys().cloned().collect::<String>(), left);
+        }
+    }
+
+    #[test]
+    fn credentials_change_as_kafka_changes_them() {
+        let mut delta = new_cluster();
         let twice = "The request changes one user's credentials twice";
         let missing = "Attempt to delete a user credential that does not exist";
         for (deletions, upsertions, says) in [

@@ -12,13 +12,35 @@ use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
 /// Every SCRAM credential, by the mechanism's number and the user's name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScramImage {
-    mechanisms: OrdMap<i8, OrdMap<Arc<str>, Arc<ScramCredential>>>,
+    mechanisms: OrdMap<i8, OrdMap<Arc<str>, (Arc<ScramCredential>, Tenure)>>,
+}
+
+/// Stands for the time from a credential's creation to its deletion, across changes of the password.
+/// It exists only in memory, and makes no difference to whether two images are equal.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Tenure(Arc<()>);
+
+impl Tenure {
+    /// Whether the credential was never deleted between this look at it and the `other`.
+    pub fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl ScramImage {
     /// The credential of `user` for `mechanism`.
     pub fn get(&self, mechanism: i8, user: &str) -> Option<&Arc<ScramCredential>> {
-        self.mechanisms.get(&mechanism)?.get(user)
+        self.mechanisms.get(&mechanism)?.get(user).map(|(credential, _)| credential)
+    }
+
+    /// The tenure of that credential.
+    pub fn tenure(&self, mechanism: i8, user: &str) -> Option<&Tenure> {
+        self.mechanisms.get(&mechanism)?.get(user).map(|(_, tenure)| tenure)
+    }
+
+    /// The number of mechanisms for which `user` has a credential.
+    pub fn count_for(&self, user: &str) -> usize {
+        self.mechanisms.values().filter(|users| users.contains_key(user)).count()
     }
 
     /// Whether there are no credentials.
@@ -28,14 +50,16 @@ impl ScramImage {
 
     /// Every credential, by mechanism and user.
     pub fn iter(&self) -> impl Iterator<Item = (i8, &Arc<str>, &Arc<ScramCredential>)> {
-        self.mechanisms
-            .iter()
-            .flat_map(|(&mechanism, users)| users.iter().map(move |(user, c)| (mechanism, user, c)))
+        self.mechanisms.iter().flat_map(|(&mechanism, users)| {
+            users.iter().map(move |(user, (c, _))| (mechanism, user, c))
+        })
     }
 
     /// Sets the credential of a user for a mechanism.
     pub(crate) fn insert(&mut self, mechanism: i8, user: &str, credential: ScramCredential) {
-        self.mechanisms.entry(mechanism).or_default().insert(user.into(), Arc::new(credential));
+        let tenure = self.tenure(mechanism, user).cloned().unwrap_or_default();
+        let users = self.mechanisms.entry(mechanism).or_default();
+        users.insert(user.into(), (Arc::new(credential), tenure));
     }
 
     /// Removes the credential of a user. Returns whether there was one.

@@ -10,7 +10,7 @@ use vltava_log::cache::Limits;
 use vltava_log::encryption::{KeyFile, MasterKeys};
 use vltava_log::files::{Files, lending};
 use vltava_log::manager::LogManager;
-use vltava_network::vault::wait_for;
+use vltava_network::vault::{check_is_private, wait_for};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{METADATA_TOPIC, TopicPartition, Uuid};
 
@@ -107,6 +107,11 @@ pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     let keys = MasterKeys::new(Arc::new(keys));
     let wrapped = keys.wrapped();
     if config.is_broker() && !wrapped.is_empty() {
+        // A broker starts while Vault is away, but this mistake would never pass by itself.
+        let variable = |name: &str| std::env::var(name).ok();
+        if let Ok(vault) = vltava_config::vault::Settings::read(config.originals(), &variable) {
+            check_is_private(&vault).map_err(Error::Config)?;
+        }
         wait_for(wiring::master_keys::ask(config, &keys, &wrapped));
     }
     Ok(keys)

@@ -9,8 +9,10 @@
 //! * `opa.rs`: the input for Open Policy Agent.
 //! * `listener.rs`: a listener's TLS and mechanisms.
 //! * `users.rs`: SCRAM credentials and tokens.
+//! * `basis.rs`: when the login of an open connection ends.
 
 pub mod authorizer;
+pub mod basis;
 pub mod changes;
 pub mod cidr;
 pub mod filter;

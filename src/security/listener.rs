@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_config::{Config, java_switch};
+use vltava_metadata::Image;
 use vltava_network::ldap::{Directory, Member};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_network::tls;
@@ -59,6 +60,8 @@ pub struct ListenerSecurity {
     pub directory: Option<Arc<Directory>>,
     /// The users who need no groups, and so never wait for the directory.
     super_users: Vec<String>,
+    /// `login.shared.users`. None without an authorizer, when all names have the same rights.
+    shared_users: Option<Vec<String>>,
 }
 
 /// The SASL configuration of a listener.
@@ -143,7 +146,34 @@ impl ListenerSecurity {
         let directory =
             if has_passwords || has_groups { Some(ldap_directory(config)?) } else { None };
         let super_users = config.super_users().map(str::to_owned).collect();
-        Ok(Self { tls, logins, directory, super_users })
+        let shared_users = config.has_authorizer().then(|| config.login_shared_users().to_vec());
+        Ok(Self { tls, logins, directory, super_users, shared_users })
+    }
+
+    /// Whether `name` belongs to a user of the cluster itself: a super user, or one whose password
+    /// the cluster has. Whoever has that name in a directory or at an identity provider may be
+    /// somebody else, and must not get this user's rights.
+    pub(crate) fn is_reserved(&self, name: &str, image: &Image) -> bool {
+        let Some(shared_users) = &self.shared_users else { return false };
+        let principal = Principal::user(name);
+        let is_own = self.super_users.iter().any(|user| user == principal.as_str())
+            || image.scram.count_for(name) > 0
+            || self.logins.as_ref().is_some_and(|logins| logins.server.has_account(name));
+        is_own && !shared_users.iter().any(|user| user == name)
+    }
+
+    /// Refuses a user whom a directory or single sign-on has vouched for, if the name belongs to a
+    /// user of the cluster itself.
+    pub fn check_outside_user(&self, name: &str, image: &Image) -> Result<(), sasl::Failure> {
+        if !self.is_reserved(name, image) {
+            return Ok(());
+        }
+        let why = format!(
+            "the cluster has a user {name:?} of its own. If that is the same person, add the name to \
+             login.shared.users"
+        );
+        let told = "Authentication failed: Invalid username or password".to_owned();
+        Err(sasl::Failure { is_temporary: false, told, logged: why })
     }
 
     /// Fails if a listener takes signed tokens, and expects no issuer or no audience. Unlike
@@ -167,6 +197,19 @@ impl ListenerSecurity {
     pub fn password_directory(&self) -> Option<&Directory> {
         let logins = self.logins.as_ref()?;
         if logins.server.has_directory() { self.directory.as_deref() } else { None }
+    }
+
+    /// Has `directory` check a password, and refuses an entry with the name of a user of the cluster.
+    pub async fn log_in_by(
+        &self,
+        directory: &Directory,
+        user: &str,
+        password: &str,
+        image: &Image,
+    ) -> Result<sasl::Identity, sasl::Failure> {
+        let identity = directory.log_in(user, password).await?;
+        self.check_outside_user(Principal::parse(&identity.principal).name(), image)?;
+        Ok(identity)
     }
 
     /// Adds the groups from the LDAP directory to a user who has logged in. `is_directory_user`

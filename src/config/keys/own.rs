@@ -41,6 +41,8 @@ pub static OWN: &[Key] = keys! {
         "The secret of the console's client at the identity provider. A public client has none.";
     "console.oidc.issuer.url": String = "", Any, Medium, ReadOnly,
         "The OpenID Connect issuer for single sign-on to the console. Empty: disabled.";
+    "console.oidc.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
+        "Whether the identity provider may be on another machine without TLS.";
     "console.oidc.redirect.url": String = "", Any, Medium, ReadOnly,
         "The console's address as browsers see it, ending with a slash. The identity provider sends them back there.";
     "console.oidc.refresh.interval.ms": Int = "30000", Between(100, 3_600_000), Low, ReadOnly,
@@ -118,6 +120,8 @@ pub static OWN: &[Key] = keys! {
         "CLIENT_ID:SECRET, with which the broker gets tokens for iceberg.catalog.uri by OAuth2.";
     "iceberg.catalog.oauth2.server.uri": String = "", Any, Low, ReadOnly,
         "The URL that gives tokens for iceberg.catalog.credential. Empty: that of the catalog itself.";
+    "iceberg.catalog.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
+        "Whether the catalog's token or credential may go to another machine without TLS.";
     "iceberg.catalog.scope": String = "catalog", Any, Low, ReadOnly,
         "The scope of the tokens for iceberg.catalog.credential.";
     "iceberg.catalog.signing.name": String = "", Any, Low, ReadOnly,
@@ -154,6 +158,8 @@ pub static OWN: &[Key] = keys! {
          flush.messages=1. 0: each partition syncs its own files.";
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,
         "The format of the node's own log: text, or one JSON object per line.";
+    "login.shared.users": List = "", List, Medium, ReadOnly,
+        "The names of super users and of users with a SCRAM password that may also log in by LDAP or single sign-on.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "The address of the monitoring endpoints (GET /metrics, /status, /healthz, /readyz): host:port, or :port for \
          every address. Empty: disabled.";
@@ -264,6 +270,8 @@ pub static OWN: &[Key] = keys! {
         "The file with the token of the pod's service account.";
     "vault.namespace": String = "", Any, Low, ReadOnly,
         "The namespace in Vault. Empty: that of VAULT_NAMESPACE, or none.";
+    "vault.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
+        "Whether Vault may be on another machine without TLS.";
     "vault.refresh.interval.ms": Int = "120000", AtLeast(250), Low, ReadOnly,
         "How often a broker has Vault unwrap its master keys again. It drops those that Vault refuses.";
     "vault.retry.timeout.ms": Int = "10000", AtLeast(0), Low, ReadOnly,

@@ -59,9 +59,9 @@ impl Certified {
         Ok(Self { principal, groups, tls, chain: tls::PeerChain::new(Some(chain)) })
     }
 
-    /// Fails if the certificate has been revoked since the handshake.
+    /// Fails if the certificate has been revoked, has expired or has lost its trust since the handshake.
     pub fn check(&self) -> Result<(), String> {
-        self.tls.revocation(&self.chain).map_or(Ok(()), Err)
+        self.tls.distrust(&self.chain).map_or(Ok(()), Err)
     }
 }
 

@@ -189,12 +189,12 @@ impl Shared {
         serve_within(stream, self.listener.limits, long_head, &handler).await
     }
 
-    /// Completes, with the reason, when the client's certificate is revoked.
+    /// Completes, with the reason, when the client's certificate is no longer accepted.
     async fn revocation(&self, connection: &AcceptedConnection) -> String {
         let mut reloads = self.reloads.subscribe();
         loop {
-            // `changed` cannot fail: this listener owns the sender of the `reloads` channel.
-            let _ = reloads.changed().await;
+            // A certificate also expires without any reload.
+            let _ = tokio::time::timeout(RELOAD_EVERY, reloads.changed()).await;
             if let Some(Err(why)) = connection.certified().map(|certified| certified.check()) {
                 return why;
             }

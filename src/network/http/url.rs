@@ -1,6 +1,7 @@
 //! URLs that begin with `http://` or `https://`. Pure.
 
 use std::fmt;
+use std::net::IpAddr;
 
 use vltava_protocol::types::split_authority;
 
@@ -68,6 +69,11 @@ impl Url {
         self.is_secure
     }
 
+    /// Whether requests to this URL leave the machine in clear text.
+    pub fn is_exposed(&self) -> bool {
+        !self.is_secure && !is_loopback(&self.host)
+    }
+
     /// The path with the query.
     pub fn path(&self) -> &str {
         &self.path
@@ -102,6 +108,12 @@ impl Url {
     }
 }
 
+/// Whether `host` can only be this machine. No name is looked up.
+pub(crate) fn is_loopback(host: &str) -> bool {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
+}
+
 /// The text without its escapes, such as `%20`.
 pub fn unescaped(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
@@ -110,6 +122,15 @@ pub fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_plain_http_to_another_machine_is_exposed() {
+        let is_exposed = |text: &str| Url::parse(text).expect("an address").is_exposed();
+        assert!(is_exposed("http://a.test") && is_exposed("http://localhost.a.test"));
+        for text in ["https://a.test", "http://LOCALHOST:1", "http://127.0.0.2", "http://[::1]:1"] {
+            assert!(!is_exposed(text), "{text}");
+        }
+    }
 
     #[test]
     fn a_redirection_may_be_relative() {

@@ -89,7 +89,7 @@ impl Acceptor {
 
     /// Begins an exchange with a client.
     pub fn begin(&self) -> AcceptorExchange {
-        AcceptorExchange { service: self.0.clone(), state: State::First }
+        AcceptorExchange { service: self.0.clone(), state: State::First, ticket_end_ms: 0 }
     }
 }
 
@@ -97,6 +97,7 @@ impl Acceptor {
 pub struct AcceptorExchange {
     service: Arc<Service>,
     state: State,
+    ticket_end_ms: Millis,
 }
 
 /// The answer to a client's message.
@@ -161,6 +162,11 @@ impl Context {
 }
 
 impl AcceptorExchange {
+    /// The last time at which the client's ticket is accepted; 0 until it has shown a valid one.
+    pub(crate) const fn ticket_end_ms(&self) -> Millis {
+        self.ticket_end_ms
+    }
+
     /// Answers the client's next message.
     pub fn step(&mut self, message: &[u8], now_ms: Millis) -> Result<Step, Rejection> {
         match std::mem::replace(&mut self.state, State::Over) {
@@ -183,7 +189,8 @@ impl AcceptorExchange {
             return Err("the message is not a Kerberos AP-REQ".into());
         };
         let request = ApReq::read(request).map_err(|_| "the request is malformed")?;
-        let (authenticator, key) = self.service.check(&request, now_ms)?;
+        let (authenticator, key, ends_at_ms) = self.service.check(&request, now_ms)?;
+        self.ticket_end_ms = ends_at_ms.saturating_add(self.service.clock_skew_ms);
         let (mut context, proof) = establish_context(authenticator, key)?;
 
         let Some((mut proof, ticket_key)) = proof else {
@@ -271,7 +278,7 @@ fn establish_context(
 }
 
 impl Service {
-    /// Checks a client's AP-REQ, and returns its authenticator and the ticket's session key.
+    /// Checks a client's AP-REQ, and returns its authenticator, and the ticket's session key and end.
     ///
     /// 1. The service's key from the keytab must decrypt the ticket.
     /// 2. The session key in the ticket must decrypt the authenticator, which must name the same
@@ -284,7 +291,7 @@ impl Service {
         &self,
         request: &ApReq<'_>,
         now_ms: Millis,
-    ) -> Result<(Authenticator, Key), Rejection> {
+    ) -> Result<(Authenticator, Key, Millis), Rejection> {
         let skew_ms = self.clock_skew_ms;
         let server = &request.ticket.server;
         if request.options & ApReq::USE_SESSION_KEY != 0 {
@@ -340,7 +347,7 @@ impl Service {
             remembered_ms,
         );
         match seen {
-            Ok(()) => Ok((authenticator, key)),
+            Ok(()) => Ok((authenticator, key, ticket.ends_at_ms)),
             Err(Refusal::Replayed) => {
                 Err(Rejection::temporary(format!("the request of {client} was used before")))
             }

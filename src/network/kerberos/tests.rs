@@ -103,8 +103,10 @@ fn real_clients_log_in() {
     for login in &logins {
         let before = login.steps.len() - 1;
         let (now_ms, message, _) = &login.steps[before];
-        let step = after(login, before).step(message, *now_ms);
+        let mut exchange = after(login, before);
+        let step = exchange.step(message, *now_ms);
         assert_eq!(step, Ok(Step::Done(login.user.clone())), "{}", login.name);
+        assert!(exchange.ticket_end_ms() > *now_ms, "{}", login.name);
     }
 }
 

@@ -194,12 +194,6 @@ impl Directory {
 
         let (options, _) = &given;
         let settings = Settings::read(options, has_groups)?;
-        if !settings.start_tls && settings.servers.iter().any(|server| !server.has_tls) {
-            tracing::warn!(
-                "passwords go to the directory in clear text: use ldaps, or ldap.starttls.enable"
-            );
-        }
-
         let directory = Arc::new(Self {
             given,
             settings,
@@ -221,6 +215,14 @@ impl Directory {
     /// How long a caller may keep the result of [`log_in`](Self::log_in), which may be an interval old already.
     pub fn login_age_max(&self) -> Duration {
         (self.settings.refresh / 4).max(Duration::from_millis(1))
+    }
+
+    /// A text that changes with the password of the user `name`, by the cached answer. None if the
+    /// directory shows no such text.
+    pub fn password_version(&self, name: &str) -> Option<String> {
+        let cached = self.users.lock().get(name)?.clone();
+        let version = cached.passwords.version.lock().clone();
+        if version.is_empty() { None } else { Some(version) }
     }
 
     /// Looks up the user `name`: first on the `reusable` connection if there is one, and then on

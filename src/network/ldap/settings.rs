@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use super::filter;
 use super::members::Members;
 use crate::dependency::Secret;
+use crate::http::is_loopback;
 use crate::tls;
 
 const URL: &str = "java.naming.provider.url";
@@ -197,6 +198,10 @@ impl Settings {
             ),
         };
 
+        if unread.one_of("plaintext.passwords", &["false", "true"])? == "false" {
+            settings.check_is_private()?;
+        }
+
         // A cached answer is renewed after `refresh`, and dropped if it is still unconfirmed after
         // `retry_timeout`. Dropping it ends the user's logins, so there must be time to retry.
         if settings.retry_timeout < 2 * settings.refresh {
@@ -212,5 +217,37 @@ impl Settings {
             Some(key) => Err(format!("ldap.{key} is not supported: see docs/secure/ldap.md")),
             None => Ok(settings),
         }
+    }
+
+    /// Fails if others on the network could read the passwords for a server, or forge its answers.
+    fn check_is_private(&self) -> Result<(), String> {
+        let is_exposed =
+            |server: &&Address| !self.start_tls && !server.has_tls && !is_loopback(&server.host);
+        let Some(Address { host, .. }) = self.servers.iter().find(is_exposed) else {
+            return Ok(());
+        };
+        Err(format!(
+            "ldap.{URL}: passwords would go to {host} in clear text. Use ldaps:// or \
+             ldap.starttls.enable=true, or set ldap.plaintext.passwords=true to allow it"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_leave_the_machine_in_clear_text_only_with_consent() {
+        let refusal = |urls: &str, turned_on: &[&str]| {
+            let mut given = BTreeMap::from([(URL.to_owned(), urls.to_owned())]);
+            given.extend(turned_on.iter().map(|key| ((*key).to_owned(), "true".to_owned())));
+            Settings::read(&given, false).err()
+        };
+        let why = refusal("ldaps://a.test ldap://b.test", &[]).expect("it is refused");
+        assert!(why.contains("b.test") && why.contains("ldap.plaintext.passwords=true"), "{why}");
+        assert_eq!(refusal("ldaps://a.test ldap://127.0.0.1 ldap://[::1]:389", &[]), None);
+        assert_eq!(refusal("ldap://b.test", &["starttls.enable"]), None);
+        assert_eq!(refusal("ldap://b.test", &["plaintext.passwords"]), None);
     }
 }

@@ -29,7 +29,7 @@ pub use login::{ClientExchange, Login, TokenSource, module_options};
 pub use oauth::{KeyWait, check_token_parties, oidc};
 
 use crate::kerberos;
-use vltava_protocol::principal::Groups;
+use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::types::{Millis, ScramCredential};
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -155,6 +155,25 @@ impl Identity {
         let groups = Groups::default();
         Self { principal, expires_at_ms: None, by_token: None, groups }
     }
+}
+
+/// The credential with which a client has logged in, as far as needed to notice later that it is gone.
+pub enum Evidence {
+    /// A SCRAM password.
+    Scram {
+        /// The mechanism of the login.
+        mechanism: scram::Mechanism,
+        /// The key against which the client's proof was checked.
+        stored_key: Vec<u8>,
+    },
+    /// A password of the listener's settings, by its [digest](Server::digest).
+    Plain(Vec<u8>),
+    /// A password in the LDAP directory, with its version once that is known.
+    Directory(Option<String>),
+    /// The delegation token with this id.
+    Token(String),
+    /// A Kerberos ticket that is accepted until this time.
+    Ticket(Millis),
 }
 
 /// A failed authentication.
@@ -312,6 +331,11 @@ impl Server {
         self.plain.has(user)
     }
 
+    /// A digest of that password, which stays the same for as long as this process runs.
+    pub fn digest(&self, user: &str) -> Option<&[u8]> {
+        self.plain.digest(user)
+    }
+
     /// Whether a directory checks passwords.
     pub const fn has_directory(&self) -> bool {
         self.has_directory
@@ -343,6 +367,7 @@ impl Server {
             is_again: false,
             state,
             groups_claim: self.groups_claim.clone(),
+            evidence: None,
         })
     }
 }
@@ -354,6 +379,7 @@ pub struct Exchange {
     is_again: bool,
     state: State,
     groups_claim: Option<Arc<oauth::groups::GroupsClaim>>,
+    evidence: Option<Evidence>,
 }
 
 /// The message that an exchange expects next, with what it needs to check it.
@@ -386,16 +412,25 @@ impl Exchange {
         let State::Plain(accounts) = &self.state else { return None };
         let credentials = accounts.credentials_of_other_user(message)?;
         self.state = State::Over;
+        self.evidence = Some(Evidence::Directory(None));
         Some(credentials)
+    }
+
+    /// The credential of an exchange that has succeeded. None for OAUTHBEARER, whose session ends
+    /// with its token.
+    pub const fn take_evidence(&mut self) -> Option<Evidence> {
+        self.evidence.take()
     }
 
     /// Answers the client's next message. Unless the answer is a challenge, the exchange is over.
     pub fn step(&mut self, message: &[u8], users: &dyn Users, now_ms: Millis) -> Step {
         // Each arm that expects another message sets the next state. Otherwise the state stays `Over`.
         let step = match std::mem::replace(&mut self.state, State::Over) {
-            State::Plain(accounts) => {
-                accounts.check(message).map(|identity| Step::Done { message: Vec::new(), identity })
-            }
+            State::Plain(accounts) => accounts.check(message).map(|identity| {
+                let digest = accounts.digest(Principal::parse(&identity.principal).name());
+                self.evidence = digest.map(|digest| Evidence::Plain(digest.to_vec()));
+                Step::Done { message: Vec::new(), identity }
+            }),
 
             State::ScramFirst(mechanism, keys) => {
                 match keys.first(mechanism, message, users, now_ms) {
@@ -406,9 +441,12 @@ impl Exchange {
                     Err(refusal) => Err(refusal),
                 }
             }
-            State::ScramLast(mechanism, pending) => pending
-                .check_proof(mechanism, message)
-                .map(|(identity, message)| Step::Done { message, identity }),
+            State::ScramLast(mechanism, pending) => {
+                self.evidence = Some(pending.evidence(mechanism));
+                pending
+                    .check_proof(mechanism, message)
+                    .map(|(identity, message)| Step::Done { message, identity })
+            }
 
             State::OAuth(validator) => self.check_token(&validator, message, now_ms),
             // The client has been told that its token is invalid, and this message acknowledges that.
@@ -420,6 +458,7 @@ impl Exchange {
                     Ok(Step::Challenge(challenge))
                 }
                 Ok(kerberos::Step::Done(user)) => {
+                    self.evidence = Some(Evidence::Ticket(exchange.ticket_end_ms()));
                     Ok(Step::Done { message: Vec::new(), identity: Identity::for_user(&user) })
                 }
                 Err(kerberos::Rejection { cause, is_temporary }) => {

@@ -4,37 +4,44 @@
 //! themselves are not kept.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use ring::hmac;
 
 use super::jaas::Module;
 use super::{Identity, PLAIN_MODULE, Refusal};
 
+/// The HMAC key for the password digests. It differs from one start to the next, and outlasts a change
+/// of the users, so that an open connection can tell whether its password is still the same.
+static KEY: LazyLock<hmac::Key> =
+    LazyLock::new(|| hmac::Key::new(hmac::HMAC_SHA256, &vltava_protocol::random::entropy()));
+
 /// The users of one listener.
 pub(super) struct Accounts {
-    /// The HMAC key for the password digests. It differs from one start to the next.
-    key: hmac::Key,
     /// The digests of the passwords, by user.
     digests: HashMap<String, hmac::Tag>,
 }
 
 impl Accounts {
     pub(super) fn new(modules: &[Module]) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &vltava_protocol::random::entropy());
         let mut digests = HashMap::new();
         // The first module that names a user counts, as in Kafka.
         for module in modules.iter().rev().filter(|module| module.class == PLAIN_MODULE) {
             for (option, password) in &module.options {
                 if let Some(user) = option.strip_prefix("user_") {
-                    digests.insert(user.to_owned(), hmac::sign(&key, password.as_bytes()));
+                    digests.insert(user.to_owned(), hmac::sign(&KEY, password.as_bytes()));
                 }
             }
         }
-        Self { key, digests }
+        Self { digests }
     }
 
     pub(super) fn has(&self, user: &str) -> bool {
         self.digests.contains_key(user)
+    }
+
+    pub(super) fn digest(&self, user: &str) -> Option<&[u8]> {
+        self.digests.get(user).map(AsRef::as_ref)
     }
 
     /// The user and the password of a well-formed message, unless the user is one of these accounts.
@@ -72,7 +79,7 @@ impl Accounts {
         // unknown.
         let stored = self.digests.get(user);
         let digest = stored.map_or(&[0; 32][..], AsRef::as_ref);
-        let is_right = hmac::verify(&self.key, password.as_bytes(), digest).is_ok();
+        let is_right = hmac::verify(&KEY, password.as_bytes(), digest).is_ok();
         if !is_right || stored.is_none() {
             let why = if stored.is_none() { "an unknown user" } else { "a wrong password" };
             // The client gets the same text in both cases. Only the log tells them apart.
@@ -104,7 +111,7 @@ mod tests {
         let accounts = Accounts::new(&[module]);
         let known = accounts.digests["bob"].as_ref();
         let common = |password: &str| {
-            let digest = hmac::sign(&accounts.key, password.as_bytes());
+            let digest = hmac::sign(&KEY, password.as_bytes());
             known.iter().zip(digest.as_ref()).take_while(|(one, other)| one == other).count()
         };
         assert_eq!(common(&right), known.len());

@@ -211,6 +211,31 @@ impl Server {
         Some(super::explain(&std::io::Error::other(rustls::Error::from(refusal))))
     }
 
+    /// The reason why the open connection of a client must end, if a new handshake would fail: its
+    /// certificate has been revoked or has expired, or its authority has left the trust store.
+    pub fn distrust(&self, chain: &PeerChain) -> Option<String> {
+        let (own, others) = chain.certificates().split_first()?;
+        let now = Time(self.clock.clone()).current_time()?;
+        let now_s = self.clock.now() / 1000;
+        let trust = self.current.load().trust.clone();
+
+        // Signatures are costly, so they are checked again only with other stores, or after an expiry.
+        let mut accepted = chain.accepted.lock();
+        let (accepted_by, until_s) = &*accepted;
+        if accepted_by.ptr_eq(&Arc::downgrade(&trust)) && now_s <= *until_s {
+            return None;
+        }
+        if let Err(refusal) = trust.check(Peer::Client, own, others, now) {
+            return Some(super::explain(&std::io::Error::other(rustls::Error::from(refusal))));
+        }
+
+        let certificates = chain.certificates().iter().filter_map(|bytes| Certificate::read(bytes));
+        let ends = certificates.map(|certificate| certificate.not_after);
+        let next_end_s = ends.filter(|end_s| *end_s >= now_s).min().unwrap_or(i64::MAX);
+        *accepted = (Arc::downgrade(&trust), next_end_s);
+        None
+    }
+
     /// The user behind a client's certificates: `User:CN=orders,C=CZ`, after the mapping rules. An error says why there
     /// is none; the connection must end then.
     pub fn principal(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<String, String> {

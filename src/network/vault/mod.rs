@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::http::Url;
 use session::{Answer, Session};
 use vltava_config::vault::{Failure, Settings};
 use vltava_protocol::backoff::Backoff;
@@ -39,6 +40,18 @@ pub async fn watch_secret_id() {
     let last = LAST.lock().clone();
     if let Some(vault) = last {
         vault.session.watch_secret_id().await;
+    }
+}
+
+/// Fails if others on the network could read the token and the secrets, or forge a master key.
+pub fn check_is_private(settings: &Settings) -> Result<(), String> {
+    match Url::parse(&settings.address) {
+        Some(url) if url.is_exposed() && !settings.allows_plaintext => Err(format!(
+            "the login to Vault would go to {} in clear text. Use https://, or set \
+             vault.plaintext.passwords=true to allow it",
+            url.host_name()
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -216,4 +229,24 @@ pub fn wait_for<T: Send>(work: impl Future<Output = T> + Send) -> T {
     };
     let done = std::thread::scope(|scope| scope.spawn(run).join());
     done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_login_leaves_the_machine_in_clear_text_only_with_consent() {
+        let refusal = |address: &str, consent: &str| {
+            let given = [("vault.address", address), ("vault.plaintext.passwords", consent)];
+            let given = given.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let token = |name: &str| (name == "VAULT_TOKEN").then(|| "token".to_owned());
+            Session::new(Settings::read(&Map::from(given), &token).expect("settings")).err()
+        };
+        let why = refusal("http://vault.test:8200", "").expect("it is refused");
+        assert!(why.contains("vault.plaintext.passwords=true"), "{why}");
+        assert_eq!(refusal("http://vault.test:8200", "true"), None);
+        assert_eq!(refusal("http://127.0.0.1:8200", ""), None);
+        assert_eq!(refusal("https://vault.test:8200", ""), None);
+    }
 }

@@ -122,6 +122,7 @@ impl Session {
     pub(super) fn new(settings: Settings) -> Result<Self, String> {
         let url = Url::parse(&settings.address)
             .ok_or("the address of Vault must be a URL such as https://HOST:8200")?;
+        super::check_is_private(&settings)?;
         let secret_id = match (&settings.login, &settings.credential) {
             (Login::AppRole(_), Credential::Text(id)) => {
                 Some(Secret::new("vault.approle.secret.id", id.clone()))

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::context::Call;
 use super::decision::Decision;
@@ -11,6 +12,7 @@ use vltava_metadata::Image;
 use vltava_observers::audit::Event;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::text::OnOneLine;
+use vltava_protocol::types::Millis;
 use vltava_runtime::turns::pause_if_due;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
@@ -18,7 +20,43 @@ use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
 pub const AUDIT: &str = "kafka.authorizer.logger";
 
+/// How long a waiting request relies on a decision of a policy, whose changes a node is not told of.
+const POLICY_DECISION_MS: Millis = 5_000;
+
+/// What the permissions of a request were checked against. A request that waits for records must
+/// not get those that are written after its permission was taken away.
+pub(super) enum Rights {
+    /// The node has no authorizer.
+    All,
+    /// The ACLs of this image.
+    Acls(Arc<Image>),
+    /// The policy at this time of the monotonic clock.
+    Policy(Millis),
+}
+
+impl Rights {
+    /// Whether a check of the caller's permissions could have another result by now.
+    pub(super) fn may_have_changed(&self, call: &Call) -> bool {
+        match self {
+            Self::All => false,
+            Self::Acls(image) => !image.acls.is_unchanged(&call.context.image.load().acls),
+            Self::Policy(at_ms) => call.context.clock.monotonic() - at_ms > POLICY_DECISION_MS,
+        }
+    }
+}
+
 impl Call {
+    /// What permissions are checked against now. Call this before the checks.
+    pub(super) fn rights(&self) -> Rights {
+        if !self.has_authorizer() {
+            Rights::All
+        } else if self.context.policy.is_some() {
+            Rights::Policy(self.context.clock.monotonic())
+        } else {
+            Rights::Acls(self.context.image())
+        }
+    }
+
     /// Calls `decide` with the current metadata, and with the caller's principal, groups and roles.
     fn with_subject<T>(
         &self,

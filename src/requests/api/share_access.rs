@@ -51,7 +51,7 @@ enum Access {
     Granted,
 }
 
-/// The caller's access to each topic of a request. Checked once per topic, however long the request waits.
+/// The caller's access to each topic of a request. Checked once per topic.
 #[derive(Debug, Default)]
 pub(super) struct Topics(HashMap<TopicId, Access>);
 

@@ -24,7 +24,7 @@ use super::closing::Closed;
 use super::connection::{Connection, ConnectionSettings, Served};
 use super::handshake::{CurrentSecurity, HandshakeError, greet};
 use super::limits::{ConnectionLimits, Counted};
-use super::proxy;
+use super::{access, proxy};
 use crate::api::authentication::Authentication;
 use crate::api::context::{Context as ApiContext, Mute, Session};
 use crate::api::{Refusal, authorize, share_end};
@@ -399,33 +399,18 @@ async fn welcome(spec: ListenerSpec, stream: Stream, peer: SocketAddr, mut ticke
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
     let chain = PeerChain::new(stream.peer_certificates());
+    let access_ends =
+        access::until_lost(chain, spec.security, spec.context.clone(), session.clone());
     let accepted = Accepted {
         context: spec.context.clone(),
         session: session.clone(),
-        access_ends: Box::pin(until_access_ends(chain, spec.security, session.clone())),
+        access_ends: Box::pin(access_ends),
         _watched: watched,
         ticket,
     };
     let connection = Connection::new(stream, spec.context, session, settings, &spec.limits);
     // A task of its own, so that the memory of the handshake is freed.
     task::spawn(serve(connection, accepted));
-}
-
-/// Waits until the peer's certificate is revoked, or the LDAP directory's answer about its user is no
-/// longer valid. Returns the reason.
-async fn until_access_ends(
-    chain: PeerChain,
-    security: CurrentSecurity,
-    session: Arc<Session>,
-) -> String {
-    let has_directory = security.load().directory.is_some();
-    tokio::select! {
-        biased;
-        why = chain.until_revoked(|chain| security.load().tls.as_ref()?.revocation(chain)) => why,
-        () = session.authentication.until_lease_is_over(), if has_directory => {
-            "the LDAP directory's answer about the user has changed or expired".to_owned()
-        }
-    }
 }
 
 /// Serves a connection until it ends, its peer loses its access, or it moves. After a move, this
@@ -508,10 +493,15 @@ pub async fn serve_opened(
 
     // The sender is kept and never used, so the connection is never told to shut down.
     let (_running, shutdown) = watch::channel(false);
-    let has_directory = spec.security.load().directory.is_some();
+    let access_ends = access::until_lost(
+        PeerChain::new(None),
+        spec.security.clone(),
+        spec.context.clone(),
+        session.clone(),
+    );
     tokio::select! {
         biased;
-        () = session.authentication.until_lease_is_over(), if has_directory => {}
+        why = access_ends => tracing::info!(listener = %spec.name, user, why, "connection closed"),
         Served::Closed(closed) = connection.serve(shutdown, None, None) => log_close(&session, &closed),
     }
 

@@ -35,8 +35,10 @@
 //! # Other files
 //!
 //! * `handshake.rs`: TLS.
+//! * `access.rs`: ends a connection whose peer has lost its credential.
 //! * `proxy.rs`: the client's address behind a load balancer.
 
+mod access;
 mod closing;
 mod connection;
 mod frame;

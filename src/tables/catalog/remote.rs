@@ -63,11 +63,21 @@ impl Remote {
             options.insert("ssl.truststore.location".to_owned(), truststore.to_owned());
             options.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
         }
+        let token = config.iceberg_catalog_token().unwrap_or_default();
+        let credential = config.iceberg_catalog_credential().unwrap_or_default();
+        let has_secret = !token.is_empty() || !credential.is_empty();
         // Both endpoints get secrets, so `for_logins` keeps them from going through a proxy that
         // only `HTTP_PROXY` names.
         let endpoint = |key: &str, uri: &str| {
             let url = Url::parse(uri)
                 .ok_or(format!("{key} must be an http or https URL without a user"))?;
+            if has_secret && url.is_exposed() && !config.iceberg_catalog_plaintext_passwords() {
+                return Err(format!(
+                    "{key}: the login to the catalog would go to {} in clear text. Use https://, or \
+                     set iceberg.catalog.plaintext.passwords=true to allow it",
+                    url.host_name()
+                ));
+            }
             Endpoint::new(url, &options)
                 .map(Endpoint::for_logins)
                 .map_err(|why| format!("iceberg.catalog.truststore.location cannot be used: {why}"))
@@ -75,8 +85,6 @@ impl Remote {
         let catalog = endpoint("iceberg.catalog.uri", uri)?;
 
         // At most one of these three may be set. An empty setting is one that is not set.
-        let token = config.iceberg_catalog_token().unwrap_or_default();
-        let credential = config.iceberg_catalog_credential().unwrap_or_default();
         let aws_service =
             Some(config.iceberg_catalog_signing_name()).filter(|name| !name.is_empty());
         let are_set = [!token.is_empty(), !credential.is_empty(), aws_service.is_some()];

@@ -162,12 +162,24 @@ pub(super) async fn users(cluster: &mut Cluster) -> Result<Value, Fault> {
 }
 
 /// Adds a user, or changes a user's password. The brokers get only its salted hash.
+///
+/// A user has one password for each mechanism. All are set, or the old password would stay valid.
 pub(super) async fn set_user(cluster: &mut Cluster, asked: User) -> Result<Value, Fault> {
     if asked.password.is_empty() {
         return Err(Fault::wrong(ErrorCode::UnacceptableCredential.message()));
     }
-    let credential = (mechanism(&asked)?, asked.password.as_str(), ITERATIONS);
-    users::alter(cluster, &asked.user, &[], &[credential]).await?;
+    let chosen = mechanism(&asked)?;
+    let present = users::all(cluster).await?.into_iter().find(|(user, _)| *user == asked.user);
+    let mut mechanisms = present.map(|(_, mechanisms)| mechanisms).unwrap_or_default();
+    if !mechanisms.contains(&chosen) {
+        mechanisms.push(chosen);
+    }
+
+    // One request may change a user only once.
+    for mechanism in mechanisms {
+        let credential = (mechanism, asked.password.as_str(), ITERATIONS);
+        users::alter(cluster, &asked.user, &[], &[credential]).await?;
+    }
     Ok(json!({}))
 }
 

@@ -151,6 +151,7 @@ impl SignOn {
             ),
             other => other.into(),
         })?;
+        self.check_name(&login)?;
 
         let renewal = Renewal {
             token: Arc::new(Mutex::new(tokens.refresh)),
@@ -187,6 +188,7 @@ impl SignOn {
         if let Some(why) = renewal.ended.get() {
             return Err(Fault::login(why));
         }
+        self.check_name(&session.login())?;
         match validity {
             // This session has no refresh token.
             Err(Refusal::Wrong) if renewal.due_ms.get() == Millis::MAX => {
@@ -198,6 +200,17 @@ impl SignOn {
             ))),
             validity => validity.map_err(Fault::from),
         }
+    }
+
+    /// Refuses somebody who has, at the provider, the name of a user of the cluster itself.
+    fn check_name(&self, login: &Login) -> Result<(), Fault> {
+        let spec = &self.access.spec;
+        let Some(security) = spec.users.as_ref().and_then(|users| users()) else { return Ok(()) };
+        let image = spec.registry.context().image();
+        let checked = security.check_outside_user(login.principal.name(), &image);
+        checked.map_err(|failure| {
+            Fault::login(format!("The single sign-on is refused: {}.", failure.logged))
+        })
     }
 
     /// Trades the refresh `token` for new tokens, and gives the session the login of the new access

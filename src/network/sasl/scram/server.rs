@@ -14,7 +14,7 @@ use ring::hmac;
 use subtle::ConstantTimeEq;
 
 use super::{Mechanism, ScramCredential, TOKEN_AUTH, secret_of_token};
-use crate::sasl::{Identity, OTHER_AUTHORIZATION_ID, Refusal, Users};
+use crate::sasl::{Evidence, Identity, OTHER_AUTHORIZATION_ID, Refusal, Users};
 use vltava_protocol::types::Millis;
 
 /// The most delegation tokens whose keys are cached. Deriving one costs a millisecond.
@@ -208,6 +208,14 @@ impl PendingLogin {
     #[cfg(test)]
     pub(in crate::sasl) const fn is_refused(&self) -> bool {
         self.outcome.is_err()
+    }
+
+    /// The credential that a right proof shows the client to have.
+    pub(in crate::sasl) fn evidence(&self, mechanism: Mechanism) -> Evidence {
+        match self.outcome.as_ref().ok().and_then(|identity| identity.by_token.clone()) {
+            Some(token_id) => Evidence::Token(token_id),
+            None => Evidence::Scram { mechanism, stored_key: self.stored_key.clone() },
+        }
     }
 
     /// Checks the client's proof, and answers with the server's signature.

@@ -229,6 +229,23 @@ async fn open_connections_end_when_their_certificate_is_revoked() {
 }
 
 #[test]
+fn open_connections_end_when_their_certificate_expires_or_loses_its_authority() {
+    let clock = Clock::manual(now());
+    let trusting = server_at("node.pem", &[REQUIRED], clock.clone()).expect("valid settings");
+    let chain = crate::tls::PeerChain::new(Some(&certificates("client.pem")));
+    assert_eq!(trusting.distrust(&chain), None);
+
+    let other_authority = file("stranger.pem");
+    let changed = server("node.pem", &[REQUIRED, ("ssl.truststore.location", &other_authority)]);
+    assert!(changed.distrust(&chain).expect("it ends").contains("not in the trust store"));
+
+    assert_eq!(trusting.distrust(&chain), None);
+    clock.advance(1_000 * 365 * DAY);
+    assert!(trusting.distrust(&chain).expect("it ends").contains("expired"));
+    assert_eq!(trusting.revocation(&chain), None, "a node's connection stays");
+}
+
+#[test]
 fn a_forged_revocation_list() {
     let path = std::env::temp_dir().join(format!("vltava-list-{}", std::process::id()));
     let text = fs::read_to_string(file("house.crl")).expect("it is there");

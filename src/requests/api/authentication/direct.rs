@@ -54,6 +54,8 @@ pub struct Grant {
     scram: Option<ScramCredential>,
     /// The directory's answer about the user, if it was asked.
     lease: Option<Lease>,
+    /// Whether the directory has checked the password.
+    is_from_directory: bool,
 }
 
 /// Who the credentials belong to, and how that was found out.
@@ -76,10 +78,13 @@ impl Grant {
     /// Whether the session has not expired and the user's password is unchanged. Otherwise the client must log in
     /// again.
     pub fn is_current(&self, context: &Context, security: &Arc<ListenerSecurity>) -> bool {
+        let users = users(context);
+        let name = self.principal.name();
         self.ends_ms.is_none_or(|end| context.clock.monotonic() < end)
             && !self.lease.as_ref().is_some_and(Lease::is_over)
             && self.security.ptr_eq(&Arc::downgrade(security))
-            && self.scram == users(context).scram(self.mechanism, self.principal.name())
+            && self.scram == users.scram(self.mechanism, name)
+            && (!self.is_from_directory || security.check_outside_user(name, &users.image).is_ok())
     }
 }
 
@@ -114,6 +119,7 @@ impl Credentials {
         // change, so the grant remembers both.
         Ok(Grant {
             lease,
+            is_from_directory,
             scram: users.scram(mechanism, principal.name()),
             ends_ms: (session_ms > NO_LIMIT)
                 .then(|| context.clock.monotonic().saturating_add(session_ms)),
@@ -145,7 +151,9 @@ impl Credentials {
                 {
                     let directory_valid_ms =
                         i64::try_from(directory.login_age_max().as_millis()).ok();
-                    let identity = Box::pin(directory.log_in(user, password)).await?;
+                    let identity =
+                        Box::pin(security.log_in_by(directory, user, password, &users.image))
+                            .await?;
                     return Ok(Proof { mechanism: Mechanism::Plain, identity, directory_valid_ms });
                 }
                 let (mechanism, identity) = outcome?;

@@ -6,10 +6,10 @@
 //! The groups of the new login replace those of the old one.
 //!
 //! The life of a login: `security::listener` loads the certificate and the users, and `node::listeners_actor` reloads
-//! them. `net::handshake` takes the principal from the peer's certificate; its revocation ends the connection. This
-//! file has the state of one connection, and [`sasl`](super::handlers::sasl) passes the login's messages to
-//! `network::sasl`, which finds users by `security::users`. [`direct`] is the same login for HTTP clients, and `report`
-//! logs the outcome of both. The other side is `client::security`.
+//! them. `net::handshake` takes the principal from the peer's certificate, and `net::access` ends the connection when a
+//! credential is withdrawn. This file has the state of one connection, and [`sasl`](super::handlers::sasl) passes the
+//! login's messages to `network::sasl`, which finds users by `security::users`. [`direct`] is the same login for HTTP
+//! clients, and `report` logs the outcome of both. The other side is `client::security`.
 
 pub mod direct;
 mod report;
@@ -32,6 +32,7 @@ use vltava_protocol::principal::{Groups, Principal};
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_security::authorizer::Authorizer;
+use vltava_security::basis::Basis;
 use vltava_security::groups::Membership;
 use vltava_security::listener::{ListenerSecurity, Logins};
 use vltava_security::users::ClusterUsers;
@@ -42,9 +43,6 @@ const ENDLESS: u64 = u64::MAX;
 const NO_LIMIT: i64 = 0;
 /// The shortest time between two logins on one connection, as in Kafka.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How often a connection checks whether the LDAP directory's answer about its user is still valid.
-const LEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The authentication state of one connection.
 #[derive(Debug)]
@@ -78,6 +76,8 @@ struct Login {
     /// The listener's current settings: they may change during a connection.
     security: Arc<ArcSwap<ListenerSecurity>>,
     stage: Mutex<Stage>,
+    /// What the latest login rests on.
+    basis: Mutex<Option<Basis>>,
 }
 
 impl std::fmt::Debug for Login {
@@ -156,7 +156,11 @@ impl Authentication {
             session_end_ms: AtomicU64::new(0),
             since: Instant::now(),
             lease: OnceLock::new(),
-            login: Some(Login { security, stage: Mutex::new(Stage::Waiting) }),
+            login: Some(Login {
+                security,
+                stage: Mutex::new(Stage::Waiting),
+                basis: Mutex::default(),
+            }),
         }
     }
 
@@ -174,7 +178,7 @@ impl Authentication {
 
     /// The peer's groups and roles by the ACLs of `image`; none if they do not count. They are worked out again only
     /// after a login or a change of the ACLs.
-    pub(super) fn membership(
+    pub(crate) fn membership(
         &self,
         authorizer: &Authorizer,
         image: &Image,
@@ -337,7 +341,7 @@ impl Authentication {
         let now = Instant::now();
 
         // The lock is released before the directory is asked.
-        let (mechanism, next_login_at, next) = {
+        let (mechanism, next_login_at, next, evidence) = {
             let mut stage = login.stage.lock();
             let Stage::Running { mechanism, exchange, next_login_at, .. } = &mut *stage else {
                 return Err(ErrorCode::IllegalSaslState);
@@ -349,13 +353,13 @@ impl Authentication {
             } else {
                 NextStep::Handled(exchange.step(message, users, users.now_ms))
             };
-            (*mechanism, *next_login_at, next)
+            (*mechanism, *next_login_at, next, exchange.take_evidence())
         };
 
         let is_from_directory = matches!(next, NextStep::AskDirectory { .. });
         let proved = match next {
             NextStep::AskDirectory { directory, user, password } => {
-                Box::pin(directory.log_in(&user, &password))
+                Box::pin(security.log_in_by(directory, &user, &password, &users.image))
                     .await
                     .map(|identity| (Vec::new(), identity))
             }
@@ -382,6 +386,11 @@ impl Authentication {
             Err(failure) => Progress::Failed(failure),
         };
 
+        if matches!(progress, Progress::Done { .. }) {
+            let user = self.principal().name();
+            *login.basis.lock() =
+                evidence.map(|evidence| Basis::new(evidence, user, users, &security));
+        }
         *login.stage.lock() = match progress {
             Progress::Done { .. } => Stage::Done { mechanism, next_login_at },
             _ => Stage::Failed,
@@ -426,11 +435,26 @@ impl Authentication {
         }
     }
 
-    /// Waits until the directory's answer about the user is no longer valid. A fetch may wait for
-    /// records for as long as its client likes, so a check at the next request is not enough.
-    pub(crate) async fn until_lease_is_over(&self) {
-        while !self.lease.get().is_some_and(Lease::is_over) {
-            tokio::time::sleep(LEASE_INTERVAL).await;
+    /// The reason why the connection must end now, if what its login rests on is gone. `is_node`
+    /// tells whether the peer is a node of the cluster.
+    pub(crate) fn end(
+        &self,
+        users: &ClusterUsers,
+        is_node: impl FnOnce() -> bool,
+    ) -> Option<&'static str> {
+        if self.lease.get().is_some_and(Lease::is_over) {
+            return Some("the LDAP directory's answer about the user has changed or expired");
+        }
+        let login = self.login.as_ref()?;
+        let mut basis = login.basis.lock();
+        basis.as_mut()?.end(self.principal().name(), users, &login.security.load(), is_node)
+    }
+
+    /// The time until the session ends, unless the client logs in again.
+    pub(super) fn time_left(&self) -> Duration {
+        match self.session_end_ms.load(Ordering::Acquire) {
+            ENDLESS => Duration::MAX,
+            end_ms => Duration::from_millis(end_ms).saturating_sub(self.since.elapsed()),
         }
     }
 

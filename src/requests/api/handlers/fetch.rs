@@ -317,7 +317,7 @@ fn fetch_limits(call: &Call, request: &FetchRequest) -> Limits {
     Limits {
         max_bytes,
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
-        max_wait: max_wait(request.max_wait_ms, &config),
+        max_wait: max_wait(call, request.max_wait_ms, &config),
         read_committed: request.isolation_level == 1,
         // From version 11 on, consumers may read from followers (KIP-392).
         from_any_replica: follower.is_none() && call.version >= 11,
@@ -328,11 +328,11 @@ fn fetch_limits(call: &Call, request: &FetchRequest) -> Limits {
 
 /// Limits the wait that a client asks for to `connections.max.idle.ms`. A client that disappears
 /// while its fetch waits is noticed only afterwards, so a fetch waits no longer than an idle
-/// connection may stay open.
-pub(in crate::api) fn max_wait(asked_ms: i32, config: &Config) -> Duration {
+/// connection may stay open. Nor does it wait for records that are written after its login has expired.
+pub(in crate::api) fn max_wait(call: &Call, asked_ms: i32, config: &Config) -> Duration {
     let asked_ms = u64::try_from(asked_ms).unwrap_or(0);
     let idle_ms = u64::try_from(config.connections_max_idle_ms()).unwrap_or(u64::MAX);
-    Duration::from_millis(asked_ms.min(idle_ms))
+    Duration::from_millis(asked_ms.min(idle_ms)).min(call.session.authentication.time_left())
 }
 
 /// The partitions that `request` names, with their offsets and limits.

@@ -15,7 +15,7 @@ use vltava_runtime::turns::pause_if_due;
 /// Checks whether the caller may read the partitions in `wanted`. Returns for each partition its
 /// error, or `None` if it may be read. The list is empty if the node has no authorizer.
 ///
-/// A consumer is checked once for each topic, however long its request waits.
+/// A consumer is checked once for each topic.
 pub(super) async fn check_permissions(
     call: &Call,
     wanted: &[Wanted],

@@ -17,6 +17,7 @@ use super::fetch_access::{check_permissions, find_replica};
 use super::fetch_cold::Loader;
 use super::fetch_read::{Limits, Read, Remainder, Room, decrypt_all, refer_to_nearby_replica};
 use super::fetch_remote::{RemoteReads, Source};
+use crate::api::authorize::Rights;
 use crate::api::context::Call;
 use crate::api::deadline;
 use crate::api::fetch_session::{Interest, Plan, Wanted};
@@ -44,9 +45,11 @@ struct Rounds<'a> {
     reads: Vec<Read>,
     /// For each partition in the fetch plan, the state of its permission check and follower report.
     checks: SmallVec<[Checks; 16]>,
+    /// What the permissions in `checks` were checked against.
+    rights: Rights,
 }
 
-/// A partition's permission check and follower report, which are done only once per request.
+/// A partition's permission check and follower report, which are not repeated in each round.
 #[derive(Clone, Copy, Default)]
 struct Checks {
     /// The error if the client may not read the partition.
@@ -74,6 +77,7 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
         is_first_round: true,
         reads: Vec::with_capacity(plan.wanted.len().max(4)),
         checks: SmallVec::new(),
+        rights: call.rights(),
     };
     let begun = Instant::now();
     let mut has_waited = false;
@@ -102,6 +106,10 @@ pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits
             rounds.news.poll_urgent(cx)
         }));
         deadline::until(wait_end, rounds.remote.ended_or(news)).await;
+
+        if rounds.rights.may_have_changed(call) {
+            Box::pin(rounds.check_again(plan)).await;
+        }
 
         // Add the partitions of the session that have changed during the wait.
         now = call.context.clock.monotonic();
@@ -156,6 +164,19 @@ impl Rounds<'_> {
             refusal: refusals.get(index).copied().flatten(),
             has_reported: false,
         }));
+    }
+
+    /// Repeats the permission checks so far, and drops what was read of partitions that fail them.
+    async fn check_again(&mut self, plan: &Plan) {
+        self.rights = self.call.rights();
+        let checked = &plan.wanted[..self.checks.len()];
+        let refusals = check_permissions(self.call, checked, self.limits.follower.is_some()).await;
+        for (index, refusal) in refusals.into_iter().enumerate() {
+            self.checks[index].refusal = refusal;
+            if let Some(code) = refusal {
+                self.reads[index] = Read::failed(checked[index].partition, code);
+            }
+        }
     }
 
     /// Reads the partitions of `plan` once, in order, and leaves the results in `self.reads`.

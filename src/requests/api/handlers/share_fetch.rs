@@ -27,6 +27,7 @@ use super::share_acknowledge::{self, PartitionAcks};
 use super::share_answer::{self, ResponseFields};
 use super::share_read::{self, Acquirer, FetchOptions, Taken};
 use crate::api::answer::{Answer, Pending};
+use crate::api::authorize::Rights;
 use crate::api::context::Call;
 use crate::api::share_access::{self, Topics};
 use crate::api::share_session::{Member, Outcome, Plan, Request};
@@ -59,6 +60,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
     let group = request.group_id.take();
     let id = request.member_id.take();
+    let rights = call.rights();
     let member = share_access::member(call, &permissions::SHARE_FETCH, group, id).await?;
     check_renewal(&request)?;
 
@@ -92,7 +94,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
         };
         let options =
             FetchOptions { is_strict, read_committed: settings.is_read_committed, ..limits };
-        taken = acquire(call, &member, &mut plan, topics, &options).await;
+        taken = acquire(call, &member, &mut plan, topics, &rights, &options).await;
         fetch::charge_quotas(call, taken.iter().map(Taken::bytes).sum());
         pause_if_due().await;
         // Note the results in the session, and keep those that the response must include.
@@ -115,6 +117,7 @@ async fn acquire(
     member: &Member,
     plan: &mut Plan,
     mut topics: Topics,
+    rights: &Rights,
     options: &FetchOptions,
 ) -> Vec<Taken> {
     let sessions = &call.context.share_sessions;
@@ -132,9 +135,12 @@ async fn acquire(
             .await;
         }
 
-        // Tells whether the member still waits for the response.
-        let is_awaited =
-            || sessions.lock_shard(member).is_awaited(member, plan, &call.session.alive);
+        // Tells whether the member still waits for the response. If its rights may have changed
+        // meanwhile, it gets no records, and its next request is checked anew.
+        let is_awaited = || {
+            !rights.may_have_changed(call)
+                && sessions.lock_shard(member).is_awaited(member, plan, &call.session.alive)
+        };
         let acquirer = Acquirer { member, topics: &topics, is_awaited: &is_awaited };
         let taken =
             share_read::take(call, &acquirer, &plan.partitions, options, deadline, news.as_deref())
@@ -253,7 +259,7 @@ fn limits(call: &Call, request: &ShareFetchRequest) -> FetchOptions {
     FetchOptions {
         max_bytes,
         min_bytes: size(request.min_bytes).min(max_bytes),
-        max_wait: fetch::max_wait(request.max_wait_ms, &config),
+        max_wait: fetch::max_wait(call, request.max_wait_ms, &config),
         records_max: size(request.max_records),
         batch_size: size(request.batch_size),
         is_strict: false,

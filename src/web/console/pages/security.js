@@ -19,17 +19,19 @@ async function acls(again) {
 
 /**
  * @param {string} user
+ * @param {string[]} mechanisms
  * @param {Changed} again
  */
-async function setUser(user, again) {
+async function setUser(user, mechanisms, again) {
   const fields = [
     { name: "user", label: "User", value: user, required: true },
     { name: "password", label: "Password", type: "password", required: true },
-    { name: "mechanism", label: "Mechanism", options: MECHANISMS },
+    { name: "mechanism", label: "Mechanism", options: mechanisms },
   ];
   /** @param {Texts} values */
   const run = (values) => call("user-set", values);
-  if (await ask({ title: user ? "Change the password" : "Add a user", fields, submit: "Save", run })) again("The user is saved.");
+  const text = "This replaces every password that the user has. Connections with an old one end after five minutes.";
+  if (await ask({ title: user ? "Change the password" : "Add a user", text, fields, submit: "Save", run })) again("The user is saved.");
 }
 
 /**
@@ -38,7 +40,7 @@ async function setUser(user, again) {
  * @param {Changed} again
  */
 async function removeUser(user, mechanism, again) {
-  const text = `${user} cannot log in by ${mechanism} any more.`;
+  const text = `${user} cannot log in by ${mechanism} any more, and those connections end. With its last password, a user loses its delegation tokens.`;
   if (await ask({ title: "Delete the password", text, submit: "Delete", danger: true, run: () => call("user-delete", { user, mechanism }) })) {
     again("The password is deleted.");
   }
@@ -50,7 +52,7 @@ async function users(again) {
   const rows = users.flatMap(({ user, mechanisms }) => mechanisms.map((mechanism) => ({ user, mechanism })));
   /** @param {Credentials} row */
   const actions = ({ user, mechanism }) => [
-    h("button", { onclick: () => setUser(user, again), "aria-label": `Change the password of ${user}` }, "Change password"), " ",
+    h("button", { onclick: () => setUser(user, [mechanism], again), "aria-label": `Change the password of ${user}` }, "Change password"), " ",
     h("button", { onclick: () => removeUser(user, mechanism, again), "aria-label": `Delete ${user}` }, "Delete"),
   ];
   /** @type {Column<Credentials>[]} */
@@ -59,7 +61,7 @@ async function users(again) {
     { title: "Mechanism", value: (row) => row.mechanism },
     { title: "", show: actions },
   ];
-  const tools = [h("button", { class: "main right", onclick: () => setUser("", again) }, "Add a user")];
+  const tools = [h("button", { class: "main right", onclick: () => setUser("", MECHANISMS, again) }, "Add a user")];
   return table({ label: "users", columns, rows, tools, empty: "No user has a SCRAM password." });
 }
 

@@ -60,13 +60,15 @@ impl Endpoints {
         }
 
         // Browsers are sent to some of the document's URLs, so only https is accepted. Plain http
-        // is allowed too if the document itself came that way.
-        let allows_http = !settings.discovery.url.is_https();
+        // is allowed too if the document itself came that way, but to another machine only with consent.
+        let allows_http = |url: &Url| {
+            !settings.discovery.url.is_https() && (settings.allows_plaintext || !url.is_exposed())
+        };
         // Returns the URL in the field `name` in two forms: as it is written, and parsed.
         let address = |name: &str| {
             let text = document[name].as_str().ok_or_else(|| format!("{name} is missing"))?;
             match Url::parse(text) {
-                Some(url) if !text.contains('#') && (url.is_https() || allows_http) => {
+                Some(url) if !text.contains('#') && (url.is_https() || allows_http(&url)) => {
                     Ok((text.to_owned(), url))
                 }
                 _ => Err(format!("{name} is not an https URL")),

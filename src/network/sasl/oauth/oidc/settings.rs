@@ -1,7 +1,6 @@
 //! The settings below `console.oidc.`, checked.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use crate::dependency::Secret;
 use crate::http::{Endpoint, Url};
@@ -28,6 +27,8 @@ pub(super) struct Settings {
     /// The issuer, without a slash at its end.
     pub(super) issuer: String,
     pub(super) discovery: Endpoint,
+    /// Whether endpoints on other machines may lack TLS.
+    pub(super) allows_plaintext: bool,
     pub(super) client_id: String,
     /// None for a public client, which has only PKCE.
     pub(super) secret: Option<Secret>,
@@ -59,8 +60,13 @@ impl Settings {
         // the latter.
         let issuer = issuer.trim_end_matches(DOCUMENT).trim_end_matches('/');
         let document = plain_url(ISSUER, &format!("{issuer}{DOCUMENT}"))?;
-        if is_exposed(&document) {
-            tracing::warn!("{ISSUER} is not https: others on the network can read the tokens");
+        let allows_plaintext = config.console_oidc_plaintext_passwords();
+        if document.is_exposed() && !allows_plaintext {
+            return Err(format!(
+                "{ISSUER}: passwords and tokens would go to {} in clear text. Use https://, or set \
+                 console.oidc.plaintext.passwords=true to allow it",
+                document.host_name()
+            ));
         }
         if !plain_url(REDIRECT, redirect_url)?.path().ends_with('/') {
             return Err(format!(
@@ -82,6 +88,7 @@ impl Settings {
         Ok(Some(Self {
             issuer: issuer.to_owned(),
             discovery: discovery.for_logins(),
+            allows_plaintext,
             client_id: client_id.to_owned(),
             secret: secret
                 .map(|secret| Secret::new("console.oidc.client.secret", secret.to_owned())),
@@ -102,13 +109,6 @@ fn plain_url(key: &str, text: &str) -> Result<Url, String> {
             "{key} must begin with https:// or http://, and have no user, query or fragment"
         )),
     }
-}
-
-/// Whether requests to a URL leave this machine in clear text.
-fn is_exposed(url: &Url) -> bool {
-    let host = url.host_name();
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    !url.is_https() && !is_local
 }
 
 fn tls(config: &Config) -> BTreeMap<String, String> {
