@@ -300,6 +300,10 @@ impl<'a> Masker<'a> {
             plans = others;
         }
         let is_changed = match result {
+            Ok(outcome) if outcome.is_unsafe => {
+                out.truncate(start);
+                return self.empty("its fields show that its producer's schema is not registered");
+            }
             Ok(outcome) => outcome.is_changed,
             Err(why) => return self.empty(why),
         };

@@ -343,7 +343,12 @@ impl AvroPlan {
         // A schema that is just `bytes` has no length and no fields. If it is hidden, writing
         // nothing makes the value empty.
         if self.is_bare_bytes {
-            return Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: has_hidden });
+            return Ok(Outcome {
+                is_changed: has_hidden,
+                has_hidden,
+                has_lost: has_hidden,
+                is_unsafe: false,
+            });
         }
 
         // A few bytes can announce a billion values of no bytes, so limit how many are read.
@@ -367,7 +372,7 @@ impl AvroPlan {
         }
         // Copy the bytes after the last hidden field.
         run.copy_read_bytes();
-        Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: run.has_lost })
+        Ok(Outcome { is_changed: has_hidden, has_hidden, has_lost: run.has_lost, is_unsafe: false })
     }
 }
 

@@ -133,6 +133,7 @@ impl JsonPlan {
             is_changed: may_hide || run.outcome.is_changed || has_trailing_bytes,
             has_hidden: self.has_tags || run.outcome.has_hidden,
             has_lost: run.outcome.has_lost || has_trailing_bytes,
+            is_unsafe: false,
         })
     }
 }

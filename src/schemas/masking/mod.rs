@@ -337,6 +337,9 @@ pub struct Outcome {
     pub has_hidden: bool,
     /// Whether anything was blanked or left out, so that different records may have become equal.
     pub has_lost: bool,
+    /// Whether the data show that they were written by another schema, so that the result may still
+    /// have hidden values in other fields. It must not be served.
+    pub is_unsafe: bool,
 }
 
 /// The buffers and the pseudonyms that are used again for each record.

@@ -6,6 +6,7 @@
 //! `readings` explains why the bytes of a record may be another message than its prefix says.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 
 use super::tree::Scalar;
 use super::wire::{Input, Raw};
@@ -22,6 +23,11 @@ const ANY_VALUE: i32 = 2;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Action {
     Drop,
+    /// Drops a hidden field, which is expected with this wire type.
+    Hide {
+        wire_type: u64,
+        may_be_packed: bool,
+    },
     Copy {
         wire_type: u64,
         may_be_packed: bool,
@@ -39,9 +45,8 @@ pub(super) struct Layout {
     pub(super) fields: Vec<(i32, Action)>,
     /// The numbers that any version of the message has, in order.
     pub(super) numbers: Vec<i32>,
-    /// The numbers under which a message declared beside this one hides something. They are dropped
-    /// too if the record has a number that no version has, since it may then be such a message.
-    pub(super) suspects: BTreeSet<i32>,
+    /// The numbers that the message leaves to extensions.
+    pub(super) extensions: Vec<RangeInclusive<i32>>,
     /// The hidden fields that are required, with empty values.
     pub(super) blank: Vec<u8>,
     pub(super) is_any: bool,
@@ -60,6 +65,12 @@ impl Layout {
                 position.map_or(Action::Drop, |index| self.fields[index].1)
             }
         }
+    }
+
+    /// Whether a registered version of the message can have written the field `number`.
+    fn knows(&self, number: i32) -> bool {
+        self.numbers.binary_search(&number).is_ok()
+            || self.extensions.iter().any(|range| range.contains(&number))
     }
 }
 
@@ -97,31 +108,18 @@ impl ProtobufPlan {
         payload: &[u8],
         out: Output<'_>,
     ) -> Result<Outcome, Misfit> {
-        let start = out.bytes.len();
-        let outermost = &self.layouts[layout];
-        let mut run = Run {
-            plan: self,
-            out,
-            has_dropped: false,
-            has_unknown_number: false,
-            drops_suspects: false,
-        };
+        let mut run = Run { plan: self, out, has_dropped: false, contradicts_schema: false };
         run.message(layout, payload, 0)?;
 
-        // A field number that the message has in no version shows that the record may be another
-        // message than its message indexes say. `suspects` are the numbers under which a message
-        // declared beside this one hides something, so mask the record again without them.
-        if run.has_unknown_number && !outermost.suspects.is_empty() {
-            run.out.bytes.truncate(start);
-            run.drops_suspects = true;
-            run.message(layout, payload, 0)?;
-        }
-
-        let has_hidden = outermost.has_hidden || run.drops_suspects;
+        // The producer's generated code is not registered. It may have numbered its messages and its
+        // fields in any way, so each field of the record may hold a hidden value.
+        let is_unsafe = run.contradicts_schema && self.hides_any;
+        let has_hidden = self.layouts[layout].has_hidden || is_unsafe;
         Ok(Outcome {
             is_changed: has_hidden || run.has_dropped,
             has_hidden,
             has_lost: run.has_dropped,
+            is_unsafe,
         })
     }
 
@@ -143,10 +141,8 @@ struct Run<'a, 'o> {
     plan: &'a ProtobufPlan,
     out: Output<'o>,
     has_dropped: bool,
-    /// Whether a number was met that no version has.
-    has_unknown_number: bool,
-    /// Whether the suspects of the outermost message are dropped.
-    drops_suspects: bool,
+    /// Whether a number was met that no version has, or a hidden field with another wire type.
+    contradicts_schema: bool,
 }
 
 impl Run<'_, '_> {
@@ -167,14 +163,10 @@ impl Run<'_, '_> {
         // `pending` begins at the first byte that is neither copied nor dropped.
         let mut input = Input(bytes);
         let mut pending = bytes;
-        // If the record may really be another message, it is masked a second time. The outermost
-        // message then also drops its suspects: the numbers under which that other one hides data.
-        let drops_suspects = self.drops_suspects && depth == 0;
         loop {
             let unread_before = input.0.len();
             let Some((number, raw)) = input.field().map_err(|_| CUT_OFF)? else { break };
             let action = match (layout.action(number), any_action) {
-                _ if drops_suspects && layout.suspects.contains(&number) => Action::Drop,
                 (Action::Copy { .. }, Some(any_action)) if number == ANY_VALUE => any_action,
                 (action, _) => action,
             };
@@ -208,9 +200,16 @@ impl Run<'_, '_> {
                 (Action::Copy { .. } | Action::Enter(_), _) if plan.hides_any => {
                     return Err("a field has another wire type than its schema");
                 }
+                (Action::Hide { wire_type, may_be_packed }, raw) => {
+                    self.has_dropped = true;
+                    // A group is a message with other delimiters.
+                    let found = if let Raw::Group(bytes) = raw { Raw::Bytes(bytes) } else { raw };
+                    let is_packed = may_be_packed && matches!(raw, Raw::Bytes(_));
+                    self.contradicts_schema |= found.wire_type() != wire_type && !is_packed;
+                }
                 _ => {
                     self.has_dropped = true;
-                    self.has_unknown_number |= layout.numbers.binary_search(&number).is_err();
+                    self.contradicts_schema |= !layout.knows(number);
                 }
             }
         }

@@ -11,7 +11,7 @@
 //! called its rivals.
 //!
 //! A number that no version has shows generated code that is not registered, whose indexes may
-//! count in any way. Then the record may be any message that is declared beside the named one.
+//! count in any way. Nothing of such a record is served.
 //!
 //! A class, in this file, is one message in all its versions: see [`Traced::classes`].
 
@@ -22,9 +22,6 @@ use crate::masking::Work;
 use crate::masking::lineage::{Outline, Record, Traced};
 
 pub(super) const ANY: &str = "google.protobuf.Any";
-
-/// In the result of `Readings::hiders`, stands for every field number. No field has the number 0.
-const ALL_NUMBERS: i32 = 0;
 
 /// Some of [`Traced::classes`].
 pub(super) type Classes = BTreeSet<usize>;
@@ -131,9 +128,6 @@ pub(super) struct Position {
     pub(super) message: usize,
     /// The other messages with hidden fields that these indexes may name.
     pub(super) rivals: Classes,
-    /// The field numbers of `message` under which a message declared beside it, in any version, may
-    /// hide something.
-    pub(super) suspects: Vec<i32>,
     /// The position for each next index.
     pub(super) nested: Vec<usize>,
 }
@@ -187,63 +181,24 @@ impl Readings<'_> {
             .flat_map(|class| class.numbers.keys().copied())
     }
 
-    /// Looks at the messages that are declared directly within `outers`, and returns for each field
-    /// number the classes that hide something under it. A class that is tagged as a whole is listed
-    /// under [`ALL_NUMBERS`]. `outers` has pairs of a version and the index of a message or file in
-    /// it.
-    fn hiders(
-        &self,
-        outers: &BTreeSet<(usize, usize)>,
-        work: &mut Work,
-    ) -> Result<BTreeMap<i32, Classes>, SchemaError> {
-        let declared_classes = outers.iter().flat_map(|&(version, outer)| {
-            declared(&self.outlines[version].0[outer])
-                .iter()
-                .map(move |message| self.traced.classes[version][*message])
-        });
-
-        let mut hiders = BTreeMap::<i32, Classes>::new();
-        for id in declared_classes.collect::<Classes>() {
-            let Some(class) = self.catalog.hiding.get(&id) else { continue };
-            work.spend(8 * class.numbers.len())?;
-            for (number, usage) in &class.numbers {
-                if usage.is_hidden
-                    || usage.nested_classes.iter().any(|id| self.catalog.may_hide(*id))
-                {
-                    hiders.entry(*number).or_default().insert(id);
-                }
-            }
-            if class.is_opaque {
-                hiders.entry(ALL_NUMBERS).or_default().insert(id);
-            }
-        }
-        Ok(hiders)
-    }
-
     /// Builds the tree of all lists of message indexes that a record of this version may have,
     /// breadth first. The first position is the empty list, which stands for the file.
     ///
-    /// The *peers* are the versions with which the record's producer may have been compiled. The
-    /// *suspects* of a position are the field numbers that masking drops if a record shows that its
-    /// generated code is not registered.
+    /// The *peers* are the versions with which the record's producer may have been compiled.
     pub(super) fn positions(&self, work: &mut Work) -> Result<Vec<Position>, SchemaError> {
         // The last entry of an outline stands for the file.
         let file = |version: usize| (version, self.outlines[version].0.len() - 1);
         let files: BTreeSet<_> = self.peers.iter().map(|peer| file(*peer)).collect();
 
         // Each entry of the queue becomes the position with the same index. It has the message that
-        // the indexes name in this version, the messages that they may name in all peers, and the
-        // suspects.
+        // the indexes name in this version, and the messages that they may name in all peers.
         let (_, own_file) = file(self.version);
-        let mut queue = vec![(own_file, files, Vec::new())];
+        let mut queue = vec![(own_file, files)];
         let mut positions = Vec::new();
-        while let Some((message, candidates, suspects)) =
-            queue.get_mut(positions.len()).map(std::mem::take)
-        {
+        while let Some((message, candidates)) = queue.get_mut(positions.len()).map(std::mem::take) {
             let record = &self.outlines[self.version].0[message];
             let first_child = queue.len();
             let nested = declared(record);
-            let hiders = self.hiders(&candidates, work)?;
 
             // An index may also count the implied messages, which maps and groups declare.
             let index_count = if nested.is_empty() { 0 } else { nested.len() + record.implied };
@@ -254,19 +209,7 @@ impl Readings<'_> {
                 // An index beyond the declared messages must have counted the implied ones.
                 let declared_index =
                     if index < nested.len() { index } else { index.saturating_sub(record.implied) };
-                let child = nested[declared_index];
-
-                // A number is suspect if a message beside the child hides something under it.
-                let class = self.traced.classes[self.version][child];
-                let has_other_hider = |number| {
-                    hiders
-                        .get(&number)
-                        .is_some_and(|classes| classes.iter().any(|other| *other != class))
-                };
-                let suspects = self
-                    .numbers(child)
-                    .filter(|number| has_other_hider(*number) || has_other_hider(ALL_NUMBERS));
-                queue.push((child, child_candidates, suspects.collect()));
+                queue.push((nested[declared_index], child_candidates));
             }
 
             let classes =
@@ -275,7 +218,6 @@ impl Readings<'_> {
             positions.push(Position {
                 message,
                 rivals,
-                suspects,
                 nested: (first_child..queue.len()).collect(),
             });
         }

@@ -5,7 +5,8 @@
 //! message than its prefix says. Such a message is a *rival* (see `readings`), and a field is also
 //! hidden if a rival hides its number.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::ProtobufSchema;
@@ -252,9 +253,7 @@ impl ProtobufSchema {
 
         // A record's prefix names its message by a list of indexes. Each possible list, a position,
         // gets a layout. The first position is the empty list: it stands for the file, and its
-        // layout is only a filler. The suspects are the numbers that `mask` drops as well if the
-        // record has a field number that no version knows.
-        let mut suspects = HashMap::<usize, BTreeSet<i32>>::new();
+        // layout is only a filler.
         let mut positions = Vec::new();
         for (message_index, position) in readings.positions(work)?.into_iter().enumerate() {
             let layout = if message_index == 0 {
@@ -266,7 +265,6 @@ impl ProtobufSchema {
                     approval: approval.clone(),
                 })
             };
-            suspects.entry(layout).or_default().extend(position.suspects);
             positions.push((layout, position.nested));
         }
 
@@ -308,13 +306,15 @@ impl ProtobufSchema {
                         put_empty(scope, field_info, 0, &mut layout.blank, work)?;
                     }
                 }
-                layout.fields.push((slot.number, field_action.unwrap_or(Action::Drop)));
+                layout.fields.push((slot.number, field_action.unwrap_or_else(|| hide(slot))));
             }
 
-            layout.suspects = suspects.remove(&layouts.len()).unwrap_or_default();
+            layout.extensions = extension_ranges(scope);
             layout.numbers = readings.numbers(message_index).collect();
             // A number that a stored schema uses twice is dropped if one of its fields is.
-            layout.fields.sort_by_key(|(number, action)| (*number, *action != Action::Drop));
+            layout.fields.sort_by_key(|(number, action)| {
+                (*number, !matches!(action, Action::Drop | Action::Hide { .. }))
+            });
             layout.fields.dedup_by_key(|(number, _)| *number);
             bytes += 256 + name.len() + layout.blank.len() + 32 * layout.numbers.len();
             layouts.push(layout);
@@ -398,6 +398,27 @@ fn action(
         }
         (None, ..) => None,
     }
+}
+
+/// The action for a hidden field that gets no pseudonym.
+fn hide(slot: &Slot<'_>) -> Action {
+    let may_be_packed = slot.field_info.is_some_and(|field_info| field_info.is_repeated);
+    let expected = match slot.kind {
+        // The kind of a map is that of its values, but the field holds entries.
+        _ if slot.holds.is_some() => Raw::Bytes(&[]),
+        Kind::Unknown => return Action::Drop,
+        kind => kind.zero(),
+    };
+    Action::Hide { wire_type: expected.wire_type(), may_be_packed }
+}
+
+/// The field numbers that the message `scope` leaves to extensions.
+fn extension_ranges(scope: Scope<'_>) -> Vec<RangeInclusive<i32>> {
+    let statements = scope.message().into_iter().flat_map(|message| &message.extension_ranges);
+    statements
+        .flat_map(|statement| &statement.ranges)
+        .map(|range| range.first..=range.last.unwrap_or(range.first))
+        .collect()
 }
 
 /// The action for a field that holds no message. None if its bytes may be a message with hidden fields all the same.

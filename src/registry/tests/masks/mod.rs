@@ -256,9 +256,10 @@ fn protobuf_loses_hidden_and_unknown_fields_at_any_depth() {
         message M { string a = 1; oneof o { string s = 2 PII; } map<string, M> m = 3; repeated int32 r = 4;
         google.protobuf.Any any = 5; message In { string s = 1 PII; } }";
     let id = rig.add("t-value", &proto(text));
+    assert_eq!(rig.mask(id, b"\x02\x02\x0a\x01a\x4a\x01x"), None, "an unknown number");
     rig.gives(
         id,
-        b"\x02\x02\x0a\x01a\x12\x01x\x22\x02\x01\x02\x4a\x01x",
+        b"\x02\x02\x0a\x01a\x12\x01x\x22\x02\x01\x02",
         b"\x02\x02\x0a\x01a\x22\x02\x01\x02",
     );
     rig.gives(

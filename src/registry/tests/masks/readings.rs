@@ -62,9 +62,28 @@ fn protobuf_from_an_unregistered_class_may_be_any_message_of_the_file() {
     let id = rig.add("t-value", &proto(&format!("{first} {order} }}")));
     rig.gives(id, b"\x02\x02\x0a\x01a\x12\x01b\x1a\x01c", b"\x02\x02\x0a\x01a\x12\x01b");
     // The class has a new message in front, so P has the index of O, and it has a new field.
-    rig.gives(id, b"\x02\x02\x0a\x01x\x12\x01b\x22\x01d", b"\x02\x02\x12\x01b");
-    rig.gives(id, b"\x00\x0a\x01x\x12\x01b\x22\x01d", b"\x00\x12\x01b");
+    assert_eq!(rig.mask(id, b"\x02\x02\x0a\x01x\x12\x01b\x22\x01d"), None);
+    assert_eq!(rig.mask(id, b"\x00\x0a\x01x\x12\x01b\x22\x01d"), None);
     assert_eq!(rig.mask(id, b"\x02\x02\x0a\x01x\x10\x07"), None);
+}
+
+#[test]
+fn protobuf_that_contradicts_its_schema_is_emptied() {
+    let mut rig = Rig::new();
+    let text = "syntax = \"proto2\"; message P { optional string s = 1 PII; optional string b = 2;
+        optional P p = 3; extensions 10 to 12; }";
+    let id = rig.add("t-value", &proto(text));
+    rig.gives(id, b"\x00\x0a\x01x\x12\x01b", b"\x00\x12\x01b");
+    rig.gives(id, b"\x00\x0a\x01x\x12\x01b\x62\x01e", b"\x00\x12\x01b");
+
+    // In each of these records, a new field has moved the secret `x` to the number of `b`.
+    for (payload, sign) in [
+        (&b"\x00\x0a\x01n\x12\x01x\x22\x01b"[..], "an unknown number"),
+        (b"\x00\x1a\x06\x12\x01x\x22\x01b", "an unknown number in a nested message"),
+        (b"\x00\x08\x07\x12\x01x", "another wire type under the hidden number"),
+    ] {
+        assert_eq!(rig.mask(id, payload), None, "{sign}");
+    }
 }
 
 #[test]
