@@ -1,8 +1,9 @@
 //! The rules of Avro's schema resolution, with the kinds and paths of Java's `SchemaCompatibility`.
+//! Unlike Java's, they also refuse a logical type that would give stored values another meaning.
 
 use std::collections::HashMap;
 
-use super::{AvroSchema, Enum, Id, Kind, Primitive, Record, Type, split_name};
+use super::{AvroSchema, Enum, Id, Kind, Logical, Primitive, Record, Type, split_name};
 use crate::comparison::{Comparison, Finding, Pair};
 use crate::mismatch::short;
 use crate::{ADVICE, Incompatibility, READER, WRITER};
@@ -40,7 +41,9 @@ impl Rules<'_> {
                     run.require(pair(ids.reader, *branch), || format!("/{position}"));
                 }
             }
-            (Kind::Primitive(reader), Kind::Primitive(writer)) if can_read(*reader, *writer) => {}
+            (Kind::Primitive(reader), Kind::Primitive(writer)) if can_read(*reader, *writer) => {
+                self.check_logical_types(ids, run);
+            }
             (Kind::Array(reader), Kind::Array(writer)) => {
                 run.require(pair(*reader, *writer), || "/items".to_owned());
             }
@@ -54,6 +57,7 @@ impl Rules<'_> {
                     let detail = format!("expected: {writer}, found: {reader}");
                     run.refuse("FIXED_SIZE_MISMATCH", "/size", &detail);
                 }
+                self.check_logical_types(ids, run);
             }
             _ => {
                 let [reader, writer] = [reader, writer].map(|side| side.keyword().to_uppercase());
@@ -61,6 +65,16 @@ impl Rules<'_> {
                     format!("reader type: {reader} not compatible with writer type: {writer}");
                 run.refuse("TYPE_MISMATCH", "", &detail);
             }
+        }
+    }
+
+    /// Checks that the reader's logical type gives the writer's values their meaning.
+    fn check_logical_types(&self, ids: Pair, run: &mut Comparison) {
+        let reader = &self.readers[ids.reader];
+        let writer = &self.writers[ids.writer];
+        if !keeps_meaning(reader, writer) {
+            let detail = format!("expected: {}, found: {}", meaning(writer), meaning(reader));
+            run.refuse("LOGICAL_TYPE_MISMATCH", "", &detail);
         }
     }
 
@@ -93,21 +107,32 @@ impl Rules<'_> {
             // alias.
             let keys = [full_name.map(|full_name| split_name(full_name).1), full_name];
             let candidates = keys.iter().filter_map(|key| by_name.get(key)).flatten();
+            let path = || if is_union { format!("/{position}") } else { String::new() };
+
+            // A reader takes the branch of the writer's own primitive type, even if the value could
+            // be promoted to another branch.
+            let same_primitive = candidates.clone().find(|branch| {
+                matches!(writer.kind, Kind::Primitive(_))
+                    && self.readers[**branch].keyword() == writer.keyword()
+            });
+            if let Some(branch) = same_primitive {
+                run.require(pair(*branch, *id), path);
+                continue;
+            }
             if run.first_fit(candidates.clone().map(|branch| pair(*branch, *id))).is_some() {
                 continue;
             }
 
-            let path = if is_union { format!("/{position}") } else { String::new() };
             let detail =
                 format!("reader union lacking writer type: {}", writer.keyword().to_uppercase());
-            run.refuse("MISSING_UNION_BRANCH", &path, &detail);
+            run.refuse("MISSING_UNION_BRANCH", &path(), &detail);
             // Java reports only the missing branch. But if a branch of the same name and kind
             // exists, the user needs to know why it is incompatible, so add its findings too.
             let same_kind = candidates
                 .into_iter()
                 .find(|branch| self.readers[**branch].keyword() == writer.keyword());
             if let Some(branch) = same_kind {
-                run.require(pair(*branch, *id), || path);
+                run.require(pair(*branch, *id), path);
             }
         }
     }
@@ -125,6 +150,39 @@ fn can_read(reader: Primitive, writer: Primitive) -> bool {
                 | (Bytes, String)
                 | (String, Bytes)
         )
+}
+
+/// The name of a type's logical type, if it has a valid one.
+fn logical_name(avro_type: &Type) -> Option<&str> {
+    avro_type.logical?;
+    let (_, name) = avro_type.properties.iter().find(|(key, _)| key == "logicalType")?;
+    name.as_str()
+}
+
+/// What the values of a type stand for, in a message.
+fn meaning(avro_type: &Type) -> String {
+    match avro_type.logical {
+        Some(Logical::Decimal { precision, scale }) => format!("decimal({precision},{scale})"),
+        _ => logical_name(avro_type).unwrap_or("no logical type").to_owned(),
+    }
+}
+
+/// Whether a value that `writer` has stored means the same to `reader`.
+fn keeps_meaning(reader: &Type, writer: &Type) -> bool {
+    if let Some(Logical::Decimal { precision, scale }) = reader.logical
+        && let Some(Logical::Decimal { precision: written_precision, scale: written_scale }) =
+            writer.logical
+    {
+        return scale == written_scale && precision >= written_precision;
+    }
+
+    match (logical_name(reader), logical_name(writer)) {
+        (Some(read), Some(written)) => read == written,
+        // A time or a UUID stays the same number or text without its logical type. The bytes of a
+        // decimal mean nothing without it.
+        (Some(name), None) | (None, Some(name)) => !matches!(name, "decimal" | "big-decimal"),
+        (None, None) => true,
+    }
 }
 
 /// Checks that two named types have the same simple name, or that the reader has the writer's full
@@ -207,6 +265,12 @@ fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
         "FIXED_SIZE_MISMATCH" => (
             "The fixed type has another size".to_owned(),
             ["Keep the size, and add another field"; 2],
+        ),
+        "LOGICAL_TYPE_MISMATCH" => (
+            format!(
+                "The logical type in the {READER} schema would misread the values of the {WRITER} schema"
+            ),
+            ["Keep the logical type with its unit or scale, and add another field"; 2],
         ),
         "MISSING_ENUM_SYMBOLS" => (
             format!(

@@ -248,6 +248,38 @@ fn every_type_goes_to_avros_json_and_back() {
 }
 
 #[test]
+fn a_logical_type_must_keep_the_meaning_of_stored_values() {
+    let logical = |kind: &str, name: &str| json!({"type": kind, "logicalType": name});
+    let decimal = |precision: u32, scale: u32| json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale});
+    let fixed = |scale: u32| json!({"type": "fixed", "name": "F", "size": 8, "logicalType": "decimal", "precision": 9, "scale": scale});
+    let millis = || logical("long", "timestamp-millis");
+    let micros = || logical("long", "timestamp-micros");
+    for (reader, writer, is_compatible) in [
+        (decimal(9, 3), decimal(9, 2), false),
+        (decimal(8, 2), decimal(9, 2), false),
+        (decimal(9, 2), json!("string"), false),
+        (json!("bytes"), decimal(9, 2), false),
+        (logical("bytes", "big-decimal"), decimal(9, 2), false),
+        (fixed(3), fixed(2), false),
+        (micros(), millis(), false),
+        (json!(["null", micros(), "double"]), json!(["null", millis()]), false),
+        (logical("long", "local-timestamp-millis"), millis(), false),
+        (logical("long", "time-micros"), logical("int", "time-millis"), false),
+        (millis(), logical("int", "date"), false),
+        (decimal(10, 2), decimal(9, 2), true),
+        (json!(["null", millis()]), millis(), true),
+        (millis(), json!("long"), true),
+        (json!("long"), logical("int", "date"), true),
+        (logical("string", "uuid"), json!("string"), true),
+    ] {
+        let found = problems(&reader.to_string(), &writer.to_string());
+        let kind = found.split(' ').next();
+        let expected = if is_compatible { "" } else { "LOGICAL_TYPE_MISMATCH" };
+        assert_eq!(kind, Some(expected), "{reader} reads {writer}");
+    }
+}
+
+#[test]
 fn logical_types_have_a_stored_and_a_readable_form() {
     let decimal = r#""bytes","logicalType":"decimal","precision":20,"scale":2"#;
     let cases = [
