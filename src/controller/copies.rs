@@ -87,6 +87,9 @@ fn changes_for_removal(image: &Image, id: TopicId) -> Vec<Change> {
             let value = mask.and_then(|settings| settings.get(key)).cloned();
             changes.push((own_settings::former_mask_name(key, name), value));
         }
+        let key_tag = mask.and_then(|settings| masks::listed(settings, masks::KEY_TAG).pop());
+        let hidden_keys = own_settings::former_mask_name(own_settings::HIDDEN_KEYS, name);
+        changes.push((hidden_keys, key_tag.map(str::to_owned)));
     }
     changes
 }

@@ -10,7 +10,7 @@ use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{
-    self, EXCEPT, KEY_TAG, MASKED_TAGS, PSEUDONYM_TAGS, SECRET, listed, tags_in,
+    self, ALL_BUT_KEYS, EXCEPT, KEY_TAG, MASKED_TAGS, PSEUDONYM_TAGS, SECRET, listed, tags_in,
 };
 use vltava_metadata::{own_settings, support};
 use vltava_protocol::acl::tag_resource;
@@ -50,6 +50,10 @@ pub(crate) fn check_change(
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
     }
 
+    if masks::reveals_keys(&before, &after) {
+        return Err(keys_would_be_revealed(&before));
+    }
+
     let adds_tag = tags_in(&after).any(|tag| tags_in(&before).all(|old_tag| old_tag != tag));
     if adds_tag {
         check_new(image, config, topic, &after)?;
@@ -57,11 +61,28 @@ pub(crate) fn check_change(
     Ok(records)
 }
 
+/// The refusal to remove [`KEY_TAG`] from a topic with these `settings`.
+fn keys_would_be_revealed(settings: &ConfigMap) -> ApiError {
+    let remedy = if listed(settings, EXCEPT).is_empty() {
+        format!(
+            "To show them, set {EXCEPT}=[key,{ALL_BUT_KEYS}] in the same change. Without 'key' in \
+             that list, readers get no record that has a key."
+        )
+    } else {
+        format!(
+            "Keep {EXCEPT}, but without the keys. To show them, add 'key' to that list afterwards."
+        )
+    };
+    let why = format!("Without {KEY_TAG}, all readers would get the real keys. {remedy}");
+    ApiError::new(ErrorCode::InvalidConfig, why)
+}
+
 /// Adds to the `settings` of a new topic the mask of the deleted topic that had its name.
 ///
 /// ACLs are given by name, and outlive a topic. Those who were allowed to read the old topic through
 /// its mask would otherwise read the new one in clear, as soon as any producer has created it. The
 /// fields that were approved are not inherited: the approval was given for the old topic's data.
+/// Nor are pseudonyms, which need a secret. So keys that were pseudonyms are not served at all.
 pub(crate) fn inherit(
     image: &Image,
     config: &Config,
@@ -91,6 +112,11 @@ pub(crate) fn inherit(
     let had_approvals = former(EXCEPT).is_some_and(|list| list_items(list).next().is_some());
     if had_approvals && listed(settings, EXCEPT).is_empty() {
         settings.insert(EXCEPT.to_owned(), "none".to_owned());
+    }
+
+    let had_hidden_keys = former(own_settings::HIDDEN_KEYS).is_some();
+    if had_hidden_keys && [KEY_TAG, EXCEPT].iter().all(|key| listed(settings, key).is_empty()) {
+        settings.insert(EXCEPT.to_owned(), ALL_BUT_KEYS.to_owned());
     }
 
     check_new(image, config, topic, settings).map_err(|error| {

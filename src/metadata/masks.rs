@@ -12,6 +12,8 @@ pub const MASKED_TAGS: &str = "masked.tags";
 
 /// The setting that lists everything that readers of masked records get. The rest is masked.
 pub const EXCEPT: &str = "masked.except";
+/// The value of [`EXCEPT`] that hides nothing but the keys.
+pub const ALL_BUT_KEYS: &str = "value.*,header.*";
 /// The setting that names the masked tags whose fields become pseudonyms.
 pub const PSEUDONYM_TAGS: &str = "pseudonym.tags";
 /// The setting that gives one of these tags to keys without a schema.
@@ -54,6 +56,24 @@ pub fn uncovered_tags<'a>(before: &'a ConfigMap, after: &ConfigMap) -> Vec<&'a s
 
     let lifts_all = changes_subjects || shows_more || changes_key_tag;
     tags_in(before).filter(|tag| lifts_all || tags_in(after).all(|kept| kept != *tag)).collect()
+}
+
+/// Whether a change of settings replaces the pseudonyms of whole keys by the real keys, although it
+/// neither lifts the mask of their tag nor approves them.
+///
+/// An approval from before the change does not count, because it has shown only pseudonyms.
+pub fn reveals_keys(before: &ConfigMap, after: &ConfigMap) -> bool {
+    let Some(key_tag) = listed(before, KEY_TAG).pop() else { return false };
+    let is_still_masked = tags_in(after).any(|tag| tag == key_tag);
+    if !is_still_masked || !listed(after, KEY_TAG).is_empty() {
+        return false;
+    }
+
+    let approved_before = listed(before, EXCEPT);
+    let approved_after = listed(after, EXCEPT);
+    let is_about_keys = |item: &str| item == "key" || item.starts_with("key.");
+    approved_after.is_empty()
+        || approved_after.iter().any(|item| is_about_keys(item) && approved_before.contains(item))
 }
 
 /// The tags in a topic's settings.
@@ -131,4 +151,32 @@ pub fn depends_on(topic: &str, settings: &ConfigMap, subject: &str) -> bool {
         NameStrategy::TopicRecord => rest.is_some(),
         NameStrategy::Record => true,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(tags: &str, key_tag: &str, approved: &str) -> ConfigMap {
+        let pairs = [(MASKED_TAGS, tags), (KEY_TAG, key_tag), (EXCEPT, approved)];
+        pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn real_keys_replace_pseudonyms_only_if_the_change_says_so() {
+        for (approved_before, after, is_revealed) in [
+            ("", settings("ID,PII", "", ""), true),
+            ("value.a", settings("ID,PII", "", ""), true),
+            ("key,value.a", settings("ID,PII", "", "key,value.a"), true),
+            ("key.*", settings("ID,PII", "", "key.*"), true),
+            ("", settings("ID,PII", "ID", ""), false),
+            ("", settings("PII", "", ""), false),
+            ("", settings("ID,PII", "", ALL_BUT_KEYS), false),
+            ("value.a", settings("ID,PII", "", "value.a"), false),
+            ("value.a", settings("ID,PII", "", "key,value.a"), false),
+        ] {
+            let before = settings("ID,PII", "ID", approved_before);
+            assert_eq!(reveals_keys(&before, &after), is_revealed, "{before:?} {after:?}");
+        }
+    }
 }

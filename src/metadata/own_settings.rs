@@ -55,8 +55,11 @@ pub fn topic_copy_name(key: &str, id: TopicId) -> String {
     format!("{TOPIC}{key}:{id}")
 }
 
-/// The name of the entry that remembers the setting `key`, which is `masked.tags` or
-/// `masked.except`, of the last deleted topic with this name.
+/// The `key` of the [`former_mask_name`] which remembers that a topic's keys were pseudonyms.
+pub const HIDDEN_KEYS: &str = "masked.keys";
+
+/// The name of the entry that remembers `key`, which is `masked.tags`, `masked.except` or
+/// [`HIDDEN_KEYS`], of the last deleted topic with this name.
 pub fn former_mask_name(key: &str, topic: &str) -> String {
     format!("{TOPIC}former.{key}:{topic}")
 }

@@ -263,6 +263,12 @@ def test_a_topic_that_is_made_anew_inherits_the_mask_and_no_approval(site: Maske
     site.put("anew", people(schema_id, 1))
     assert SECRET.encode() in site.batches_as("bob", "anew", 1)
 
+    hidden_keys = "masked.tags=PII,pseudonym.tags=PII,pseudonym.key.tag=PII"
+    site.run("configs", "--alter", "--topic", "anew", "--add-config", hidden_keys)
+    make_anew()
+    site.put("anew", people(schema_id, 1))
+    until("the real key is refused", lambda: site.fetch_as("bob", "anew")["error_code"] == 29)
+
 
 def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSite) -> None:
     site.masked("guarded")

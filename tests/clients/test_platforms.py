@@ -145,6 +145,8 @@ def test_pseudonyms_need_the_right_secret_and_a_standby_hides_as_much(sites: lis
         assert first.headers() == tombstone.headers() == [("vltava.masked", b"record")]
     hub.give_secret("pepper", bytes(32))
     until("another secret is not used", lambda: hub.fetch_as("bob", "copy.people")["error_code"] == WITHHELD)
+    with pytest.raises(Refused, match="would get the real keys"):
+        eu.do(f"{alter} --delete-config pseudonym.key.tag,masked.except", "ann")
     eu.do(f"{alter} --delete-config pseudonym.key.tag", "ann")
     until("an unlisted key is not served", lambda: eu.fetch_as("bob", "people")["error_code"] == DENIED)
 
