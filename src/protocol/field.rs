@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use regex::{Regex, RegexBuilder};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// The longest path, and the longest value.
@@ -10,80 +11,121 @@ const TEXT_BYTES_MAX: usize = 1_000;
 /// How many objects and lists deep a field is looked for. Each level reads its text again.
 const DEPTH_MAX: usize = 16;
 
+/// Whether a search tells upper case from lower case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Case {
+    /// The letters must be the same.
+    #[default]
+    Exact,
+    /// A letter matches in both cases.
+    Ignored,
+}
+
 /// A condition on one field.
 #[derive(Clone)]
 pub struct Field {
     /// Names with dots between them. Lists on the way count with each of their elements.
     path: String,
-    /// The pattern for the value, or `None` if any value but null will do.
-    value: Option<Regex>,
+    value: Wanted,
+    /// The wanted value, if it is a whole number.
+    number: Option<i64>,
+}
+
+/// The values that meet a condition.
+#[derive(Clone)]
+enum Wanted {
+    /// Any value but null.
+    Any,
+    /// The values whose whole text matches.
+    Text(Regex),
+    /// This number, and no string with its digits.
+    Number(i64),
 }
 
 impl Field {
-    /// Creates a condition on the field at `path`. `value` must match the field's whole text,
-    /// ignoring case, and `*` in it stands for any text. An empty `value` matches all but null.
-    pub fn new(path: &str, value: &str) -> Result<Self, String> {
-        if path.len().max(value.len()) > TEXT_BYTES_MAX {
+    /// Creates a condition on the field at `path`. `value` must match the field's whole text, and
+    /// `*` in it stands for any text. Without a `value`, all but null matches.
+    pub fn new(path: &str, value: Option<&str>, case: Case) -> Result<Self, String> {
+        if path.len().max(value.map_or(0, str::len)) > TEXT_BYTES_MAX {
             let why = format!("A field's name and its value have at most {TEXT_BYTES_MAX} bytes.");
             return Err(why);
         }
 
         let path = path.strip_prefix("$.").unwrap_or(path).to_owned();
-        if value.is_empty() {
-            return Ok(Self { path, value: None });
-        }
+        let Some(value) = value else { return Ok(Self { path, value: Wanted::Any, number: None }) };
 
         let parts: Vec<String> = value.split('*').map(regex::escape).collect();
         let pattern = RegexBuilder::new(&format!("(?s)^{}$", parts.join(".*")))
-            .case_insensitive(true)
+            .case_insensitive(case == Case::Ignored)
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(Self { path, value: Some(pattern) })
+        Ok(Self { path, value: Wanted::Text(pattern), number: value.parse().ok() })
+    }
+
+    /// Whether a record with a schema has the field with its value. `readable` is the record as the
+    /// console shows it. `exact` decodes it to the JSON that the tools print, in which Avro wraps
+    /// the value of a union, and a time is a number. People copy their search from either form.
+    pub fn is_in_decoded(&self, readable: &str, exact: impl FnOnce() -> Option<String>) -> bool {
+        if self.is_in(readable.as_bytes()) {
+            return true;
+        }
+
+        // The exact form of a readable field must not be searched for a text, which could match the
+        // wrapper of a union, or the bytes of a decimal.
+        let has_path = is_at(readable, Some(&self.path), &Wanted::Any, DEPTH_MAX);
+        let wanted = match self.number {
+            _ if !has_path => self.value.clone(),
+            Some(number) => Wanted::Number(number),
+            None => return false,
+        };
+        exact().is_some_and(|json| is_at(&json, Some(&self.path), &wanted, DEPTH_MAX))
     }
 
     /// Whether these bytes are JSON that has the field with its value.
     pub fn is_in(&self, json: &[u8]) -> bool {
         serde_json::from_slice::<&RawValue>(json)
-            .is_ok_and(|json| self.is_at(json.get(), Some(&self.path), DEPTH_MAX))
+            .is_ok_and(|json| is_at(json.get(), Some(&self.path), &self.value, DEPTH_MAX))
     }
+}
 
-    /// Whether the JSON text `json` has the wanted field, with a value that matches `self.value` if
-    /// that is set. Calls itself for the parts of `json`, at most `depth` levels down.
-    ///
-    /// `rest` is the part of the field's dotted path that is still to be followed, or `None` if
-    /// `json` is already the field's value.
-    fn is_at(&self, json: &str, rest: Option<&str>, depth: usize) -> bool {
-        let Some(depth) = depth.checked_sub(1) else { return false };
-        match (json.as_bytes().first(), rest, &self.value) {
-            // The path has ended, and no value is asked for: the field only has to exist.
-            (_, None, None) => json != "null",
-            // An array matches if any of its elements does.
-            (Some(b'['), ..) => {
-                let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) else {
-                    return false;
-                };
-                elements.iter().any(|element| self.is_at(element.get(), rest, depth))
-            }
-            (Some(b'{'), Some(rest), _) => {
-                let members: BTreeMap<String, &RawValue> =
-                    serde_json::from_str(json).unwrap_or_default();
-                // A name may have dots of its own, so the path cannot be split in advance.
-                members.iter().any(|(name, member)| match rest.strip_prefix(name.as_str()) {
-                    Some("") => self.is_at(member.get(), None, depth),
-                    Some(deeper) if deeper.starts_with('.') => {
-                        self.is_at(member.get(), deeper.get(1..), depth)
-                    }
-                    _ => false,
-                })
-            }
-            // The path goes on, but this is no object.
-            (_, Some(_), _) => false,
-            (Some(b'"'), None, Some(value)) => {
-                serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(&text))
-            }
-            // Numbers are compared as they were written, so that none is rounded.
-            (_, None, Some(value)) => value.is_match(json),
+/// Whether the JSON text `json` has the wanted field, with a value that is `wanted`.
+/// Calls itself for the parts of `json`, at most `depth` levels down.
+///
+/// `rest` is the part of the field's dotted path that is still to be followed, or `None` if
+/// `json` is already the field's value.
+fn is_at(json: &str, rest: Option<&str>, wanted: &Wanted, depth: usize) -> bool {
+    let Some(depth) = depth.checked_sub(1) else { return false };
+    match (json.as_bytes().first(), rest, wanted) {
+        // The path has ended, and no value is asked for: the field only has to exist.
+        (_, None, Wanted::Any) => json != "null",
+        // An array matches if any of its elements does.
+        (Some(b'['), ..) => {
+            let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) else {
+                return false;
+            };
+            elements.iter().any(|element| is_at(element.get(), rest, wanted, depth))
         }
+        (Some(b'{'), Some(rest), _) => {
+            let members: BTreeMap<String, &RawValue> =
+                serde_json::from_str(json).unwrap_or_default();
+            // A name may have dots of its own, so the path cannot be split in advance.
+            members.iter().any(|(name, member)| match rest.strip_prefix(name.as_str()) {
+                Some("") => is_at(member.get(), None, wanted, depth),
+                Some(deeper) if deeper.starts_with('.') => {
+                    is_at(member.get(), deeper.get(1..), wanted, depth)
+                }
+                _ => false,
+            })
+        }
+        // The path goes on, but this is no object.
+        (_, Some(_), _) => false,
+        (Some(b'"'), None, Wanted::Text(value)) => {
+            serde_json::from_str::<String>(json).is_ok_and(|text| value.is_match(&text))
+        }
+        // Numbers are compared as they were written, so that none is rounded.
+        (_, None, Wanted::Text(value)) => value.is_match(json),
+        (_, None, Wanted::Number(number)) => json.parse::<i64>() == Ok(*number),
     }
 }
 
@@ -101,7 +143,8 @@ mod tests {
             ("id", "9007199254740992", false),
             ("id", "9007", false),
             ("id", "9007*", true),
-            ("$.to.city", "ZÜRICH", true),
+            ("$.to.city", "Zürich", true),
+            ("to.city", "ZÜRICH", false),
             ("city", "Zürich", false),
             ("to.city", "Z.rich", false),
             ("to.city.more", "", false),
@@ -112,13 +155,38 @@ mod tests {
             ("none", "", false),
             ("none", "null", true),
         ] {
-            let field = Field::new(path, value).expect("it is short");
+            let wanted = (!value.is_empty()).then_some(value);
+            let field = Field::new(path, wanted, Case::Exact).expect("it is short");
             assert_eq!(field.is_in(json), is_found, "{path}={value}");
         }
-        let field = Field::new("a", "").expect("it is short");
+        let finds = |value, case| {
+            Field::new("to.city", Some(value), case).expect("it is short").is_in(json)
+        };
+        assert!(finds("ZÜRICH", Case::Ignored) && !finds("", Case::Exact));
+
+        let field = Field::new("a", None, Case::Exact).expect("it is short");
         let deep = format!("{}{{\"a\":1}}{}", "[".repeat(100_000), "]".repeat(100_000));
         assert!(
             !field.is_in(b"{\"a\":1") && !field.is_in(b"\xff") && !field.is_in(deep.as_bytes())
         );
+    }
+
+    #[test]
+    fn a_decoded_field_is_found_as_either_form_shows_it() {
+        let readable = r#"{"coupon": "X", "day": "1970-01-08", "price": 0.49}"#;
+        let exact = r#"{"coupon": {"string": "X"}, "day": 7, "price": "1"}"#;
+        for (path, value, is_found) in [
+            ("coupon", "X", true),
+            ("coupon.string", "X", true),
+            ("coupon", "*ring*", false),
+            ("day", "1970-01-08", true),
+            ("day", "7", true),
+            ("price", "0.49", true),
+            ("price", "1", false),
+        ] {
+            let field = Field::new(path, Some(value), Case::Exact).expect("it is short");
+            let found = field.is_in_decoded(readable, || Some(exact.to_owned()));
+            assert_eq!(found, is_found, "{path}={value}");
+        }
     }
 }

@@ -163,10 +163,14 @@ def test_the_name_of_a_group_forges_no_line(tmp_path: Path) -> None:
 def test_the_consumer_searches_by_key_text_and_field(laptop: Laptop) -> None:
     laptop.ok("topics --create --topic people --partitions 4")
     assert isinstance(laptop.node, RegistryNode)
-    laptop.node.web.ok("POST", "/subjects/people-value/versions", {"schema": json.dumps(PERSON)})
-    lines = [json.dumps({"key": f"k{at % 10}", "value": {"name": f"Name {at}", "ssn": "1"}}) for at in range(30)]
-    laptop.ok("console-producer --topic people --json", "\n".join(lines))
+    schema = PERSON | {"fields": [*PERSON["fields"], {"name": "note", "type": ["null", "string"]}]}
+    laptop.node.web.ok("POST", "/subjects/people-value/versions", {"schema": json.dumps(schema)})
+    values = [{"name": f"Name {at}", "ssn": "1", "note": f"n{at}"} for at in range(30)]
+    lines = [json.dumps({"key": f"k{at % 10}", "value": value}) for at, value in enumerate(values)]
+    # The records of one key are in two partitions, because the topic grows meanwhile.
+    laptop.ok("console-producer --topic people --json", "\n".join(lines[:20]))
     laptop.ok("topics --alter --topic people --partitions 7")
+    laptop.ok("console-producer --topic people --json", "\n".join(lines[20:]))
 
     def found(search: str) -> list[str]:
         printed = laptop.ok(f"console-consumer --topic people --json {search}").splitlines()
@@ -175,8 +179,11 @@ def test_the_consumer_searches_by_key_text_and_field(laptop: Laptop) -> None:
 
     for key in range(4):
         assert found(f"--key k{key}") == sorted(f"Name {key + at}" for at in (0, 10, 20))
-    assert found("--field name=name*7") == ["Name 17", "Name 27", "Name 7"]
-    assert found("--find K9 --max-messages 2 --field ssn") == ["Name 19", "Name 9"]
+    assert found("--field name=name*7 --ignore-case") == ["Name 17", "Name 27", "Name 7"]
+    assert found("--field name=name*7") == []
+    assert found("--field note=n7") == ["Name 7"]
+    assert found("--find K9 --field ssn") == ["Name 19", "Name 29", "Name 9"]
+    assert len(found("--find K9 --max-messages 2")) == 2
 
 
 def test_a_shell_completes_topics_groups_and_profiles(laptop: Laptop) -> None:

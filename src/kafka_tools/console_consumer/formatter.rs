@@ -117,11 +117,6 @@ impl Formatter {
         Self { search, ..self }
     }
 
-    /// The key that the search asks for.
-    pub(super) fn key(&self) -> Option<&str> {
-        self.search.as_ref()?.key.as_deref()
-    }
-
     /// Whether the message matches the search, if there is one.
     pub(super) fn wants(&self, message: &Message<'_>) -> bool {
         self.search.as_ref().is_none_or(|search| search.wants(message))

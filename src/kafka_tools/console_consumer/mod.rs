@@ -54,19 +54,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         Err(stop) => return tool::stopped(stop, &USAGE),
     };
 
-    let (count, code) = tool::run(async {
-        // A search for a key first reads only the partition to which Java's partitioner sends that
-        // key, unless an option asks for other partitions.
-        let key = if options.trusts_partitioner { formatter.key() } else { None };
-        let (count, code) = consume(&options, &formatter, key).await;
-
-        // If that partition has no match, search all partitions: other clients partition
-        // differently, and the topic may have grown.
-        if key.is_some() && count == 0 && code == 0 {
-            return consume(&options, &formatter, None).await;
-        }
-        (count, code)
-    });
+    let (count, code) = tool::run(consume(&options, &formatter));
 
     complain(&format!("Processed a total of {count} messages\n"));
     if options.prints_shutdown {
@@ -86,9 +74,8 @@ pub(crate) fn run_with(format: Format, args: &[String]) -> i32 {
     run(&[&[formatter], args].concat())
 }
 
-/// Prints the records. With a `key`, only the partition of that key is read. Returns the number of
-/// printed records and the exit code.
-async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) -> (u64, i32) {
+/// Prints the records. Returns the number of printed records and the exit code.
+async fn consume(options: &Options, formatter: &Formatter) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
 
@@ -96,7 +83,7 @@ async fn consume(options: &Options, formatter: &Formatter, key: Option<&str>) ->
     // records of the range through and tells when all have passed. The default window has no
     // limits.
     let opened = match options.range {
-        Some(range) => range.open(options.consumer.clone(), key).await,
+        Some(range) => range.open(options.consumer.clone()).await,
         None => Ok((Consumer::new(options.consumer.clone()), Window::default())),
     };
     let (mut consumer, window) = match opened {

@@ -30,8 +30,6 @@ pub(super) struct Options {
     pub(super) prints_shutdown: bool,
     pub(super) range: Option<Range>,
     pub(super) search: Option<Search>,
-    /// Whether a search for a key begins with the partition that Java's producers choose for it.
-    pub(super) trusts_partitioner: bool,
 }
 
 /// Parses and checks a command line, and builds the consumer's settings from the properties and the
@@ -101,10 +99,6 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
 
     // A negative limit means that there is none.
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
-    // A search for a key may begin with only the partition to which the partitioner sends that key,
-    // unless one of these options asks for other partitions.
-    let widening_options = ["all-partitions", "partition", "include", "follow"];
-    let trusts_partitioner = !widening_options.iter().any(|option| given.has(option));
     Ok(Options {
         consumer: settings,
         max_messages: not_negative(given.number("max-messages")?),
@@ -112,7 +106,6 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         formatter: formatter(&given)?,
         skips_errors: given.has("skip-message-on-error"),
         search: Search::parse(&given, &formatting)?,
-        trusts_partitioner,
         formatting,
         is_json: given.has("json"),
         prints_shutdown: given.has("enable-systest-events"),

@@ -101,8 +101,7 @@ impl Range {
     }
 
     /// Returns a consumer at the start of the range, and the `Window` that filters its records and
-    /// tells when the range is over. With a `key`, the consumer reads only the partition that
-    /// Java's producers choose for that key.
+    /// tells when the range is over.
     ///
     /// A consumer in a group that commits its offsets joins the group as usual, and only gets an
     /// end. Any other consumer is assigned its partitions here, and is moved to the start of the
@@ -110,13 +109,9 @@ impl Range {
     pub(super) async fn open(
         self,
         mut settings: Settings,
-        key: Option<&str>,
     ) -> Result<(Consumer, Window), Exception> {
         let mut cluster = settings.cluster();
-        let mut to_read = partitions(&mut cluster, &settings).await?;
-        if let Some(key) = key {
-            keep_partition_of_key(&mut to_read, key);
-        }
+        let to_read = partitions(&mut cluster, &settings).await?;
 
         // The range ends at the offsets that the partitions have at this moment.
         let isolation = i8::from(settings.committed_only);
@@ -188,20 +183,6 @@ impl Range {
         seek(&mut consumer, &starts).await?;
         Ok((consumer, window))
     }
-}
-
-/// Reduces `partitions`, which are all those of one topic, to the one that Java's producers choose
-/// for `key`, and tells the user.
-fn keep_partition_of_key(partitions: &mut Vec<TopicPartition>, key: &str) {
-    // With fewer than two partitions there is nothing to choose.
-    let Ok(count @ 2..) = u32::try_from(partitions.len()) else { return };
-
-    let partition = vltava_client::partitioner::partition_of(key.as_bytes(), count);
-    partitions.retain(|place| u32::try_from(place.partition) == Ok(partition));
-    vltava_tools::complain(&format!(
-        "Searching partition {partition}, where Java's producers put this key, and the others only if it has none. \
-         --all-partitions searches all.\n"
-    ));
 }
 
 /// Lists the partitions to read. Unlike a plain consumer, it neither waits for a missing topic nor

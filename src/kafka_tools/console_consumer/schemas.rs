@@ -138,13 +138,18 @@ impl Decoding {
 
     /// Decodes a record's key or value, if it has a known schema. The flag is false if it is a
     /// Protobuf message other than the first of its schema.
-    pub(super) fn read(&self, message: &Message<'_>, part: Part) -> Option<(Decoded, bool)> {
+    pub(super) fn read(
+        &self,
+        message: &Message<'_>,
+        part: Part,
+        style: Style,
+    ) -> Option<(Decoded, bool)> {
         if !self.decodes(part) {
             return None;
         }
         let (header, data) = schema_header_and_bytes(&message.record, part)?;
         let decoded =
-            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact).ok()?;
+            self.readers.borrow().decode((message.topic, part), header, data, style).ok()?;
         let (indexes, _) = Frame::read(header, data).ok()?.payload(decoded.format).ok()?;
         Some((decoded, matches!(indexes[..], [] | [0])))
     }

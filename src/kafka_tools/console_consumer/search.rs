@@ -6,8 +6,8 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use super::formatter::Message;
 use super::schemas::Decoding;
-use vltava_protocol::field::Field;
-use vltava_schemas::catalog::Part;
+use vltava_protocol::field::{Case, Field};
+use vltava_schemas::catalog::{Part, Style};
 use vltava_schemas::framing::Frame;
 use vltava_tools::clients::registry;
 use vltava_tools::complain;
@@ -20,7 +20,7 @@ pub(super) const OPTIONS: [&str; 3] = ["key", "find", "field"];
 
 /// Conditions that a record must all meet.
 pub(super) struct Search {
-    pub(super) key: Option<String>,
+    key: Option<String>,
     text: Option<Regex>,
     field: Option<Field>,
     /// The decoder of values whose field is searched, if a registry is named.
@@ -33,6 +33,9 @@ impl Search {
     /// Reads the search from the command line. Returns `None` if no option asks for a search.
     /// `formatting` has the formatter's properties, which may name a schema registry.
     pub(super) fn parse(given: &Given, formatting: &Properties) -> Result<Option<Self>, Stop> {
+        if given.has("ignore-case") && !given.has("field") {
+            return Err(Stop::Usage("--ignore-case needs --field.".to_owned()));
+        }
         if !OPTIONS.iter().any(|name| given.has(name)) {
             return Ok(None);
         }
@@ -44,11 +47,12 @@ impl Search {
             .transpose();
 
         // `--field PATH=VALUE` looks into the value, which is decoded by its schema if a registry is named.
+        let case = if given.has("ignore-case") { Case::Ignored } else { Case::Exact };
         let field = given
             .value("field")?
-            .map(|text| {
-                let (path, value) = text.split_once('=').unwrap_or((text, ""));
-                Field::new(path, value)
+            .map(|text| match text.split_once('=') {
+                Some((path, value)) => Field::new(path, Some(value), case),
+                None => Field::new(text, None, case),
             })
             .transpose()
             .map_err(Stop::Usage)?;
@@ -73,10 +77,12 @@ impl Search {
 
     /// Whether the record's value has `field`, after decoding if the value has a known schema.
     fn has_field(&self, field: &Field, message: &Message<'_>) -> bool {
-        if let Some(decoding) = &self.decoding
-            && let Some((decoded, _)) = decoding.read(message, Part::Value)
-        {
-            return field.is_in(decoded.value.to_string().as_bytes());
+        let decode = |style| {
+            let (decoded, _) = self.decoding.as_ref()?.read(message, Part::Value, style)?;
+            Some(decoded.value.to_string())
+        };
+        if let Some(readable) = decode(Style::Readable) {
+            return field.is_in_decoded(&readable, || decode(Style::Exact));
         }
 
         let value = message.record.value.unwrap_or_default();

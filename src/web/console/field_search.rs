@@ -195,9 +195,15 @@ impl<'a> FieldSearch<'a> {
                     if job.is_over() {
                         return (matching, Some("they take too long to decode".to_owned()));
                     }
-                    match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable)
-                    {
-                        Ok(decoded) if field.is_in(decoded.value.to_string().as_bytes()) => {
+                    let decode = |style| {
+                        let decoded =
+                            readers.decode((&topic, part), header.as_deref(), &data, style);
+                        decoded.map(|decoded| decoded.value.to_string())
+                    };
+                    match decode(Style::Readable) {
+                        Ok(readable)
+                            if field.is_in_decoded(&readable, || decode(Style::Exact).ok()) =>
+                        {
                             matching.push(place)
                         }
                         Ok(_) => {}

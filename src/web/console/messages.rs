@@ -18,7 +18,7 @@ use super::topics::{find_topic, offsets};
 use crate::local_registry::Schemas;
 use vltava_client::Cluster;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_protocol::field::Field;
+use vltava_protocol::field::{Case, Field};
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::Part;
@@ -67,6 +67,9 @@ pub(super) struct Search {
     /// The path of the field that must have the value `find`; empty for a search in the bytes.
     #[serde(default)]
     field: String,
+    /// Whether the value of `field` must have the case of `find`.
+    #[serde(default)]
+    case: Case,
 }
 
 impl Search {
@@ -81,7 +84,8 @@ impl Search {
             Within::Key => Part::Key,
             Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
         };
-        let field = Field::new(self.field.trim(), &self.find).map_err(Fault::too_large)?;
+        let value = (!self.find.is_empty()).then_some(self.find.as_str());
+        let field = Field::new(self.field.trim(), value, self.case).map_err(Fault::too_large)?;
         Ok(Some(FieldSearch::new(field, &self.topic, part, schemas)))
     }
 }

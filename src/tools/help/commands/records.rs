@@ -156,17 +156,15 @@ pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
         ]),
         ("A search, from the oldest record to the present end", &[
             opt("--key TEXT", "Print the records with exactly this key."),
-            opt("--all-partitions",
-                "With --key: search all partitions. By default, the search reads the partition \
-                 that Kafka's Java producer would choose for the key, and reads the other \
-                 partitions only if it finds no match there."),
+            opt("--all-partitions", "Search all partitions, which is the default."),
             opt("--find TEXT",
                 "Print the records that contain this text in the key, the value or a header, \
                  ignoring case."),
             opt("--field PATH=TEXT",
-                "Print the records whose value has this field, such as to.city=Prague. * is a \
-                 wildcard, and PATH alone matches any value of the field. Record values must be \
-                 JSON, or have a schema in the profile's schema registry."),
+                "Print the records whose value has exactly this text in this field, such as \
+                 to.city=Prague. * is a wildcard, and PATH alone matches any value of the field. \
+                 Record values must be JSON, or have a schema in the profile's schema registry."),
+            opt("--ignore-case", "With --field: match the text in upper and in lower case."),
         ]),
         FORMAT,
         ENDING,
@@ -237,7 +235,9 @@ pub const DEAD_LETTERS: Program = Program::new("vltava dead-letters",
     .options(&[
         OWN_CONNECTION,
         ("Choosing letters", &[
-            opt("--topic NAME", "Choose only records that came from this topic."),
+            opt("--topic NAME",
+                "Choose only records that came from this topic. Letters that could be forged are \
+                 sent only with this option."),
             opt("--group NAME", "Choose only records that this share group has given up on."),
             opt("--since TIME",
                 "Choose only records that were given up on since this time: an age such as 2h, or \

@@ -75,6 +75,7 @@ export async function messages(topic, signal) {
   const find = h("input", { type: "search", placeholder: "Text", "aria-label": "Text to find", "data-search": true });
   const field = h("input", { type: "search", name: "field", placeholder: "Field, such as to.city", "aria-label": "Field",
     title: "The field of the value, or of the key, that must be equal to the text. * stands for any text." });
+  const letters = choice("Case of the field", [["exact", "Field in this case"], ["ignored", "Field in any case"]]);
   const within = choice("Where to look", WITHIN);
   const as = choice("Show as", AS, () => show(records));
   /** @type {HTMLInputElement} */
@@ -83,7 +84,7 @@ export async function messages(topic, signal) {
   const state = h("span", { class: "faint", role: "status" });
   const older = h("button", { onclick: () => read("before") }, "Older");
   const newer = h("button", { onclick: () => read("after") }, "Newer");
-  const keep = keptInAddress({ partition, from, offset, time, find, field, within }, signal);
+  const keep = keptInAddress({ partition, from, offset, time, find, field, letters, within }, signal);
   /** @type {[Message[], Edges, boolean, boolean]} */
   let [records, edges, isBusy, isOutdated] = [[], {}, false, false];
 
@@ -137,7 +138,8 @@ export async function messages(topic, signal) {
       const at = start === "time" ? moment(time.value) : start === "offset" ? integer(offset.value) : 0;
       const only = partition.value === "" ? null : Number(partition.value);
       const known = start === "before" ? edges.before : edges.after;
-      const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value, field: field.value, within: within.value });
+      const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value,
+        field: field.value, case: letters.value, within: within.value });
       edges = answer;
       const hasChanged = isLive && await decide(topic, records);
       if (isLive && (hasChanged || answer.records.length > 0)) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
@@ -167,7 +169,7 @@ export async function messages(topic, signal) {
     if (await sending.catch((error) => note(error.message)) && !live.checked) await begin();
   }
 
-  const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, within,
+  const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, letters, within,
     h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
     h("button", { type: "button", class: "right", onclick: () => sent(send(topic, numbers, records)) }, "Send a record"));
   every(1000, signal, () => live.checked && read("after", true));
