@@ -162,6 +162,11 @@ const fn describe(outcome: Outcome) -> (&'static str, &'static str) {
             ": their sending was interrupted, or is still going on. --again uncertain sends them, \
              and may double them",
         ),
+        Outcome::Unconfirmed => (
+            "unconfirmed",
+            ": anybody who may write to the queue could have forged them. If you trust them, name \
+             their topic with --topic",
+        ),
         Outcome::Masked => ("masked", ": only a user who sees all their fields can send them"),
         Outcome::NoRecord => (
             "without a record",

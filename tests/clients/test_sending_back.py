@@ -63,14 +63,14 @@ def test_a_rejected_record_returns_once_with_its_key_and_headers(own_node_with: 
     producer = Producer({"bootstrap.servers": node.address})
     producer.produce("jobs", "bad", key="anna", headers={"region": "eu"})
     assert producer.flush(60) == 0
-    settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs"
+    settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.work"
     on(node, f"configs --alter --group workers --add-config {settings}")
     on(node, "console-share-consumer --topic jobs --group workers --reject --max-messages 1")
-    until("the letter is there", lambda: "1 to send" in tool("dead-letters", "-b", node.address, "dlq.jobs").stdout)
+    until("the letter is there", lambda: "1 to send" in tool("dead-letters", "-b", node.address, "dlq.work").stdout)
     assert "sent-back" not in on(node, "topics --list"), "a preview changes nothing"
 
-    assert "1 sent\nTo jobs: 1 record\n" in on(node, "dead-letters dlq.jobs --execute")
-    assert "1 sent before" in on(node, "dead-letters dlq.jobs --execute")
+    assert "1 sent\nTo jobs: 1 record\n" in on(node, "dead-letters dlq.work --execute")
+    assert "1 sent before" in on(node, "dead-letters dlq.work --execute")
     shown = "--formatter-property print.key=true --formatter-property print.headers=true"
     assert on(node, f"console-consumer --topic jobs --exit-at-end {shown}") == "region:eu\tanna\tbad\n" * 2
 
@@ -132,8 +132,20 @@ def test_letters_without_a_record_to_send_are_named(queue: Queue) -> None:
     queue.producer.produce(queue.name, "no letter")
     queue.give_up(1, 2, 4)
 
-    assert queue.outcomes("--execute", exit_code=1) == {"sent": 2, "aborted": 1, "no-record": 1, "no-topic": 3}
-    assert queue.values()[-2:] == ["a copy", "committed"]
+    unsent = {"aborted": 1, "no-record": 1, "no-topic": 3}
+    assert queue.outcomes("--execute", exit_code=1) == {"sent": 1, "unconfirmed": 1, **unsent}
+    assert queue.outcomes("--execute", "--topic", queue.topic, exit_code=1)["sent"] == 1
+    assert queue.values()[-2:] == ["committed", "a copy"]
+
+
+def test_a_forged_letter_reaches_no_topic_that_the_sender_has_not_named(queue: Queue) -> None:
+    payments = Queue(queue.node)
+    payments.write_jobs("pay 5")
+    write_letter(queue.producer, queue.name, f"{payments.topic}-0@0")
+    write_letter(queue.producer, queue.name, f"{payments.topic}-0@7", copy="pay 500")
+    assert queue.producer.flush(60) == 0
+    assert queue.outcomes("--execute", exit_code=1) == {"unconfirmed": 2}
+    assert payments.values() == ["pay 5"]
 
 
 def test_a_refused_record_can_be_sent_later(queue: Queue) -> None:

@@ -23,7 +23,7 @@ const CLOCK_SKEW_MS: Millis = 100;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Filter {
-    /// The topic that the record came from.
+    /// The topic that the record came from. Naming it also confirms letters that may be forged.
     pub topic: Option<String>,
     /// The share group that has given the record up.
     pub group: Option<String>,

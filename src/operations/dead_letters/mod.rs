@@ -9,7 +9,8 @@
 //! A step that sends works in this order:
 //!
 //! 1. It reads some letters, and the originals of those that the filter chooses (`letter`).
-//! 2. It leaves out what the queue's receipts show as sent (`receipts`).
+//! 2. It leaves out what the queue's receipts show as sent (`receipts`), and what may be
+//!    forged (`trust`).
 //! 3. It writes a receipt that claims the rest, and gives way to any earlier claim.
 //! 4. It writes the records (`sending`), and replaces its claim by the result.
 //!
@@ -26,6 +27,7 @@ mod report;
 mod sending;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -41,6 +43,7 @@ pub use report::{Outcome, Report, Sample};
 use letter::{Chosen, Content, Letter, Matcher};
 use reading::Originals;
 use receipts::Receipts;
+use trust::Trust;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
@@ -133,7 +136,7 @@ pub async fn step(
     }
 
     let (letters, after_letters) = read_letters(cluster, order, span, &matcher, report).await?;
-    let (mut chosen, first_left_out) = choose(cluster, letters, &matcher).await?;
+    let (mut chosen, first_left_out) = choose(cluster, order, letters, &matcher).await?;
 
     let mut outcome = Ok(());
     if !chosen.is_empty() {
@@ -186,11 +189,13 @@ async fn read_letters(
 /// If the step's time or memory ends first, also returns the offset of the first letter left out.
 async fn choose(
     cluster: &mut Cluster,
+    order: &Order,
     letters: Vec<Letter>,
     matcher: &Matcher<'_>,
 ) -> Result<(Vec<Chosen>, Option<Offset>), ClientError> {
     let deadline = Instant::now() + STEP_TIME_MAX;
     let mut originals = Originals::new(&letters);
+    let mut trust = Trust::new(&order.queue);
     let mut chosen = Vec::new();
     for (index, letter) in letters.into_iter().enumerate() {
         // The first letter is always taken, so that every step advances.
@@ -200,10 +205,16 @@ async fn choose(
         }
 
         let original = originals.find(cluster, &letter.origin).await?;
-        let candidate = Chosen::new(letter, original);
-        if matcher.accepts_text(&candidate) {
-            chosen.push(candidate);
+        let mut candidate = Chosen::new(letter, original);
+        if !matcher.accepts_text(&candidate) {
+            continue;
         }
+
+        let needs_trust = candidate.outcome == Outcome::Ready && order.filter.topic.is_none();
+        if needs_trust && !Box::pin(trust.covers(cluster, &candidate)).await? {
+            candidate.outcome = Outcome::Unconfirmed;
+        }
+        chosen.push(candidate);
     }
     Ok((chosen, None))
 }

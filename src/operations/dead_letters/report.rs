@@ -29,6 +29,8 @@ pub enum Outcome {
     Aborted,
     /// A sending of its record was interrupted, or is going on.
     Uncertain,
+    /// It may be forged, so its record is sent only if the filter names its topic.
+    Unconfirmed,
     /// Its record can only be read with masked fields.
     Masked,
     /// It has no copy of its record, and the original cannot be read.

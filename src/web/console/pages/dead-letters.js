@@ -22,6 +22,7 @@ const OUTCOMES = {
   duplicate: { name: "repeated", colour: "faint", why: "Another letter stands for the same record." },
   aborted: { name: "aborted", colour: "faint", why: "Their transaction was aborted, so they are never sent." },
   uncertain: { name: "uncertain", colour: "warn", why: "Their sending was interrupted, or is still going on. Sending them again may double them." },
+  unconfirmed: { name: "unconfirmed", colour: "warn", why: "Anybody who may write to the queue could have forged them. If you trust them, name their topic above." },
   masked: { name: "masked", colour: "warn", why: "Only a user who sees all their fields can send them." },
   "no-record": { name: "without a record", colour: "bad", why: "The letter has no copy, and the original is deleted, is newer than the letter, or is hidden from you." },
   "no-topic": { name: "without a topic", colour: "bad", why: "Their partition is deleted or internal, or you may not describe it." },
