@@ -458,7 +458,7 @@ groups:
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaGroupNeedsHelp
-        expr: vltava_conditions{code=~"group-stuck|group-near-retention|transaction-hangs"} > 0
+        expr: vltava_conditions{code=~"group-stuck|group-near-retention|dead-letters-wait|transaction-hangs"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

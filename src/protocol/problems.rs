@@ -87,6 +87,8 @@ pub enum Code {
     ReplicasDiffer,
     /// Readers of masked records wait for a schema that the registry lacks.
     SchemaAwaited,
+    /// The dead letters of a share group cannot be written, so its records stay in flight.
+    DeadLettersWait,
     /// Producers try to write to topics that are fenced, because another cluster takes their writes.
     WritesFenced,
     /// The writer of a table fails, or has not caught up for long.
@@ -196,6 +198,7 @@ impl Code {
         Self::Unreadable,
         Self::ReplicasDiffer,
         Self::SchemaAwaited,
+        Self::DeadLettersWait,
         Self::WritesFenced,
         Self::TableBehind,
         Self::TableDiffers,
@@ -263,6 +266,7 @@ impl Code {
             | Self::Unreadable
             | Self::ReplicasDiffer
             | Self::SchemaAwaited
+            | Self::DeadLettersWait
             | Self::WritesFenced
             | Self::TableBehind
             | Self::TableDiffers

@@ -14,7 +14,6 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -31,7 +30,6 @@ use vltava_metadata::configs::ResourceType;
 use vltava_metadata::masks;
 use vltava_metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use vltava_metrics::Metrics;
-use vltava_protocol::backoff::Backoff;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
@@ -49,10 +47,6 @@ const QUEUE_ENABLE_SETTING: &str = "errors.deadletterqueue.group.enable";
 /// The group setting that copies the original keys, values and headers into dead letters.
 const COPY_RECORD_SETTING: &str = "errors.deadletterqueue.copy.record.enable";
 
-/// The maximum number of attempts to send a batch of dead letters.
-const ATTEMPTS: u32 = 5;
-/// The backoff between two attempts.
-const BACKOFF: Backoff = Backoff::new(1_000, 8_000);
 /// The produce timeout: how long the leader waits for all replicas to have the dead letters.
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 /// The most bytes of original records that are read at once.
@@ -110,42 +104,25 @@ pub fn writer(context: Context, peers: Peers) -> Box<WriteLetters> {
     Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
 }
 
-/// Writes the dead letters of some records to their group's queue, batch by batch.
-///
-/// A retriable error is retried a few times, and any other error ends the writing. A dead letter
-/// that is too large is skipped, and its error is returned after the others are written.
+/// Writes one batch of dead letters, for the first of the records, to their group's queue. Returns
+/// the offset at which the next batch starts, or the reason why the letters have to wait.
 async fn write(
     context: Arc<Context>,
     peers: Arc<Peers>,
     letters: DeadLetters,
-) -> Result<(), ErrorCode> {
-    // The offset from which dead letters are still to be written.
-    let mut from = 0;
-    let mut result = Ok(());
-    // All reads of the originals share one retry budget, so that an unavailable object store does
-    // not block the group for long.
-    let mut read_backoffs = (0..ATTEMPTS - 1).map(|attempt| BACKOFF.after(attempt).delay());
-
-    while let Some(DeadLetterRange { first: first_offset, .. }) = letters.first_range_from(from) {
-        let originals = read_originals(&context, &letters, first_offset, &mut read_backoffs).await;
-        for attempt in 1.. {
-            match send(&context, &peers, &letters, first_offset, &originals).await {
-                Ok(after_batch) => {
-                    from = after_batch;
-                    break;
-                }
-                Err(code @ ErrorCode::MessageTooLarge) => {
-                    // Skips the oversized record. The following ones may fit.
-                    from = first_offset + 1;
-                    result = Err(code);
-                    break;
-                }
-                Err(code) if attempt == ATTEMPTS || !code.is_retriable() => return Err(code),
-                Err(_) => tokio::time::sleep(BACKOFF.after(attempt - 1).delay()).await,
-            }
-        }
+) -> Result<Offset, String> {
+    let topic = group_setting(&context.image.load(), &letters, DEAD_LETTER_TOPIC)
+        .unwrap_or_default()
+        .to_owned();
+    // A group that no longer names a queue does without the letters.
+    if topic.is_empty() {
+        return Ok(Offset::MAX);
     }
-    result
+    let Some(first_range) = letters.first_range_from(0) else { return Ok(Offset::MAX) };
+
+    let queue = find_or_create_queue(&context, &letters, topic).await?;
+    let originals = read_originals(&context, &letters, first_range).await?;
+    send(&context, &peers, &letters, &queue, first_range.first, &originals).await
 }
 
 /// Sends one batch of dead letters, for the records from `from` on. Returns the offset at which the next batch starts.
@@ -153,11 +130,10 @@ async fn send(
     context: &Context,
     peers: &Peers,
     letters: &DeadLetters,
+    queue: &Queue,
     from: Offset,
     originals: &Originals,
-) -> Result<Offset, ErrorCode> {
-    let queue = find_or_create_queue(context, letters).await?;
-
+) -> Result<Offset, String> {
     // Encrypted keys and values must not end up in an unencrypted queue.
     let mut records_to_copy = &originals.records;
     let no_records = BTreeMap::new();
@@ -185,33 +161,33 @@ async fn send(
     let written =
         produce::send(&Peer(peers, queue.leader), target, records, PRODUCE_TIMEOUT_MS).await;
     context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
-    written?;
+    written.map_err(|error| format!("{} does not take them: {error}", queue.topic))?;
     Ok(next_offset)
 }
 
-/// Finds the partition of the group's dead-letter queue for these records. If the topic is missing
+/// Finds the partition of the dead-letter queue `topic` for these records. If the topic is missing
 /// and the broker may create it, it is created with the encryption key of the source topic.
 async fn find_or_create_queue(
     context: &Context,
     letters: &DeadLetters,
-) -> Result<Queue, ErrorCode> {
+    topic: String,
+) -> Result<Queue, String> {
     let image = context.image.load_full();
-    let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
     let config = context.config.load_full();
     let prefix = config.dead_letter_topic_name_prefix();
     // The broker writes with its own rights, so a group must not name an internal topic. Records in
     // the schemas topic could even remove masked tags.
     let is_internal = topic.starts_with("__") || topic == config.schema_registry_topic();
     // Nor may it name a topic without the prefix that the broker reserves for queues.
-    if topic.is_empty() || is_internal || !topic.starts_with(prefix) {
-        return Err(ErrorCode::InvalidConfig);
+    if is_internal || !topic.starts_with(prefix) {
+        return Err(format!("{topic} is internal, or its name does not begin with '{prefix}'"));
     }
 
     if let Some(queue) = find_queue(&image, letters, &topic, &config)? {
         return Ok(queue);
     }
     if !config.dead_letter_auto_create_topics_enable() {
-        return Err(ErrorCode::InvalidConfig);
+        return Err(format!("{topic} does not exist: create it with {QUEUE_ENABLE_SETTING}=true"));
     }
 
     // The new topic must allow its use as a queue. It gets the source's encryption key, because
@@ -227,9 +203,10 @@ async fn find_or_create_queue(
         configs.push(setting);
     }
 
-    (context.create_topic)(topic.clone(), configs).await?;
+    let creation = (context.create_topic)(topic.clone(), configs).await;
+    creation.map_err(|code| format!("{topic} cannot be created: {code}"))?;
     find_queue(&context.image.load(), letters, &topic, &config)?
-        .ok_or(ErrorCode::UnknownTopicOrPartition)
+        .ok_or_else(|| format!("the controller has not created {topic}"))
 }
 
 fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Option<&'a str> {
@@ -237,102 +214,88 @@ fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Opt
 }
 
 /// Finds the partition for the dead letters in a queue topic. Returns `None` if the topic does not
-/// exist, and `INVALID_CONFIG` if it does not allow its use as a queue.
+/// exist, and an error if it cannot take dead letters.
 fn find_queue(
     image: &Image,
     letters: &DeadLetters,
     topic: &str,
     config: &Config,
-) -> Result<Option<Queue>, ErrorCode> {
+) -> Result<Option<Queue>, String> {
     let Some(queue_topic) = image.topics.by_name(topic) else { return Ok(None) };
     let settings = image
         .configs
         .topic(topic)
         .map(|overrides| LogConfig::lenient(config, overrides))
         .filter(|settings| settings.takes_dead_letters)
-        .ok_or(ErrorCode::InvalidConfig)?;
+        .ok_or_else(|| format!("{topic} lacks the setting {QUEUE_ENABLE_SETTING}=true"))?;
 
     let count = i32::try_from(queue_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
     let leader = queue_topic.partition(partition).and_then(|registration| registration.leader());
 
-    // A topic whose `encryption.key` is removed stays encrypted with its former master key, unless
-    // encryption was turned off explicitly.
-    let former_key = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
-        is_encrypted: settings.encryption_key.is_some()
-            || (former_key.is_some() && !settings.encryption_off),
+        is_encrypted: is_encrypted(image, topic, &settings),
         topic: topic.to_owned(),
         id: TopicIdPartition { topic_id: queue_topic.id, partition },
-        leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
+        leader: leader.ok_or_else(|| format!("{topic}-{partition} has no leader"))?,
         bytes_max: usize::try_from(settings.max_message_bytes).unwrap_or(0),
     }))
 }
 
-/// Reads the keys and values of the records from `from` on, if the group wants them copied into the
-/// dead letters. One call covers about a mebibyte, up to [`Originals::last`].
+/// Whether `topic`, which has these `settings`, is encrypted. A topic whose `encryption.key` is
+/// removed stays encrypted with its former master key, unless encryption was turned off explicitly.
+fn is_encrypted(image: &Image, topic: &str, settings: &LogConfig) -> bool {
+    let former_key = former_master_key(image, topic).and_then(master_key);
+    settings.encryption_key.is_some() || (former_key.is_some() && !settings.encryption_off)
+}
+
+/// Reads the keys and values of the records from `first_range` on, if the group wants them copied
+/// into the dead letters. One call covers about a mebibyte, up to [`Originals::last`].
 ///
-/// Records that cannot be read are left out, so their dead letters have only headers. If the
-/// failure may be temporary, the read is retried after each backoff in `backoffs`.
+/// The letters of deleted records have only headers. Other records that cannot be read are an
+/// error, since their letters may outlive them.
 async fn read_originals(
     context: &Context,
     letters: &DeadLetters,
-    from: Offset,
-    backoffs: &mut impl Iterator<Item = Duration>,
-) -> Originals {
-    // A result without any originals, which covers the offsets up to `last`. The dead letters for
-    // these offsets then have only headers.
-    let headers_only_up_to =
-        |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
+    first_range: DeadLetterRange,
+) -> Result<Originals, String> {
+    let from = first_range.first;
     let wants_copies = group_setting(&context.image.load(), letters, COPY_RECORD_SETTING)
         .is_some_and(|wants_copies| wants_copies.eq_ignore_ascii_case("true"));
-    let replica = match context.partitions.get(&letters.id) {
-        Some(replica) if wants_copies => replica,
-        // No copies are wanted, or the partition is no longer here. That goes for all the records.
-        _ => return headers_only_up_to(letters.given_up.last().map(|range| range.last)),
-    };
+    if !wants_copies {
+        let last = letters.given_up.last().map_or(from, |range| range.last);
+        return Ok(Originals { last, ..Default::default() });
+    }
 
-    let is_masked = masks::settings_of(&context.image.load(), &letters.name.topic).is_some();
-    loop {
-        // A read fails if the broker does not have the topic's master key yet. The key may arrive
-        // during the read, so whether it is missing is checked both before and after.
-        let lacked_key = awaits_master_key(&replica);
-        if let Some(originals) = try_read_originals(context, &replica, letters, from).await {
-            return originals;
-        }
-        // Wait without a limit for a missing master key, or for the replica that has the records.
-        // That delays nobody, because nobody can read them meanwhile.
-        let is_withheld =
-            lacked_key || awaits_master_key(&replica) || replica.check_start(from).is_err();
-        if replica.leads() && is_withheld {
-            tokio::time::sleep(BACKOFF.delay()).await;
-            continue;
-        }
+    let replica = context.partitions.get(&letters.id).ok_or("the partition has moved")?;
+    if let Some(mut originals) = try_read_originals(context, &replica, letters, from).await {
+        let settings = replica.settings().log.clone();
+        originals.are_encrypted |=
+            is_encrypted(&context.image.load(), &letters.name.topic, &settings);
+        return Ok(originals);
+    }
 
-        // A retry can only help if the records still exist, and the read depends on more than the
-        // local disk: on the object store, or on the schemas for the masks.
-        let is_in_log = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
-        let may_be_temporary =
-            is_in_log && (replica.is_diskless() || replica.is_tiered() || is_masked);
-        if !may_be_temporary {
-            break;
-        }
-        let Some(backoff) = backoffs.next() else { break };
-        tokio::time::sleep(backoff).await;
+    let log_start = replica.start_for_readers();
+    if from >= log_start {
+        return Err(format!(
+            "the record at offset {from} cannot be read or masked. With {COPY_RECORD_SETTING}=false, \
+             the letters are written without copies"
+        ));
     }
 
     if UNREAD_WARNING_LIMIT.passes() {
         tracing::warn!(
             group = %letters.group, partition = %letters.name, offset = from,
-            "dead letters are written without keys and values: the original records cannot be read"
+            "dead letters are written without keys and values: the original records are deleted"
         );
     }
-    // Give up on this range of records only. In a topic with masks, its dead letters get a header
-    // which says that the value is masked, so that they are not taken for tombstones.
-    match letters.first_range_from(from) {
-        Some(range) if is_masked => unmaskable(range),
-        range => headers_only_up_to(range.map(|range| range.last)),
+    // In a topic with masks, the letters get a header which says that the value is masked, so that
+    // they are not taken for tombstones.
+    let deleted = DeadLetterRange { last: first_range.last.min(log_start - 1), ..first_range };
+    if masks::settings_of(&context.image.load(), &letters.name.topic).is_some() {
+        return Ok(unmaskable(deleted));
     }
+    Ok(Originals { last: deleted.last, ..Default::default() })
 }
 
 /// Placeholders for records that cannot be masked. They have no key or value, but a header that
@@ -341,12 +304,6 @@ fn unmaskable(DeadLetterRange { first, last, .. }: DeadLetterRange) -> Originals
     let marked = Original { is_unmaskable: true, ..Original::default() };
     let records = (first..=last).map(|offset| (offset, marked.clone())).collect_map();
     Originals { records, last, ..Default::default() }
-}
-
-/// Whether the topic's master key has not arrived from Vault yet.
-fn awaits_master_key(replica: &Replica) -> bool {
-    let master = replica.settings().log.encryption_key.clone();
-    replica.open_view().zip(master).is_some_and(|(view, master)| view.awaits_master_key(&master))
 }
 
 /// Makes one attempt to read the original records from `from` on, from wherever they are stored,

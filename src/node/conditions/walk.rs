@@ -1,7 +1,7 @@
 //! The health checks whose cost grows with the node, because they walk through all its partitions,
 //! open files and actors.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::parts::NodeParts;
 use vltava_broker::lifecycle::State;
 use vltava_protocol::healer::Kind;
 use vltava_protocol::problems::{Code, Problem};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 use vltava_requests::api::problems;
 use vltava_runtime::blocking::spawn_blocking;
@@ -23,10 +24,13 @@ use vltava_runtime::system::{DescriptorUser, system};
 /// More than this many restarts of actors within [`RESTART_WINDOW_MS`] are a condition.
 const RESTARTS_MAX: u64 = 3;
 const RESTART_WINDOW_MS: Millis = 15 * 60_000;
+/// The most pairs of a group and a topic whose dead letters are reported.
+const WAITING_GROUPS_MAX: usize = 20;
 
 /// Runs these checks in an endless loop, and publishes the findings: the node's present problems,
-/// limits that are nearly reached, hanging transactions, a stuck healer (the service that moves
-/// replicas by itself), chosen racks that cannot have the leaders, and frequent restarts of actors.
+/// limits that are nearly reached, hanging transactions, dead letters that wait, a stuck healer (the
+/// service that moves replicas by itself), chosen racks that cannot have the leaders, and frequent
+/// restarts of actors.
 /// Each partition adds 2 ms to the pause between two runs.
 pub(super) async fn watch(parts: &Arc<NodeParts>) {
     // The time of each run within the window, and the total number of restarts at that time.
@@ -41,6 +45,7 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
             // requests find them by themselves.
             *node.features.conditions.present_problems.lock() = find_present_problems(&node);
             let mut warnings = check_limits(&node);
+            warnings.extend(check_dead_letters(&node));
             warnings.extend(check_healer(&node));
             warnings.extend(check_leader_racks(&node));
             let restarts: u64 = node.status.restarts().iter().map(|(_, count)| count).sum();
@@ -60,6 +65,23 @@ pub(super) async fn watch(parts: &Arc<NodeParts>) {
 
         parts.context.health_checks.post("walk", warnings);
     }
+}
+
+/// Reports the share groups whose dead letters cannot be written, once for each topic.
+fn check_dead_letters(parts: &NodeParts) -> Vec<Problem> {
+    let mut reasons = BTreeMap::new();
+    for (partition, why) in parts.context.share_partitions.with_waiting_letters() {
+        reasons.insert((partition.group().to_owned(), partition.name().topic.clone()), why);
+    }
+
+    let problems = reasons.into_iter().take(WAITING_GROUPS_MAX).map(|((group, topic), why)| {
+        let text = format!(
+            "cannot write its dead letters, and will be held up (docs/develop/queues.md): {}",
+            OnOneLine(&why)
+        );
+        Code::DeadLettersWait.problem(text).with_group(&group, &topic)
+    });
+    problems.collect()
 }
 
 /// Finds what is wrong with the node at present, apart from its disks.

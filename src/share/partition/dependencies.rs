@@ -13,7 +13,6 @@ use crate::coordinator::persister::Persister;
 use vltava_config::Config;
 use vltava_metadata::Image;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Offset, TopicIdPartition, TopicPartition};
 use vltava_replicas::partition::table::PartitionTable;
 
@@ -75,8 +74,9 @@ impl DeadLetters {
     }
 }
 
-type Writing = Pin<Box<dyn Future<Output = Result<(), ErrorCode>>>>;
-/// Writes dead letters. It tries for a while, and answers when they are in the queue, or cannot be.
+type Writing = Pin<Box<dyn Future<Output = Result<Offset, String>>>>;
+/// Makes one attempt to write the first of some dead letters. Returns the offset before which all
+/// records may be archived, or the reason why no letter was written.
 pub type WriteLetters = dyn Fn(DeadLetters) -> Writing + Send + Sync;
 
 /// The parts of the node that share partitions use.
@@ -96,10 +96,10 @@ pub struct Dependencies {
 }
 
 impl Dependencies {
-    pub(super) async fn write_letters(&self, letters: DeadLetters) -> Result<(), ErrorCode> {
+    pub(super) async fn write_letters(&self, letters: DeadLetters) -> Result<Offset, String> {
         match &self.letters {
             Some(write) => write(letters).await,
-            None => Err(ErrorCode::UnknownServerError),
+            None => Ok(Offset::MAX),
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use super::dead_lettering::Obstacle;
 use super::dependencies::Dependencies;
 use super::line::WaitingRequests;
 use super::machine::{DeadLetter, Machine};
@@ -67,6 +68,8 @@ pub(super) struct SharedState {
     pub(super) letters: Vec<DeadLetter>,
     /// Whether a task is writing the dead letters.
     pub(super) has_writer_of_letters: bool,
+    /// Why the last attempt to write them has failed, if it has.
+    pub(super) obstacle_to_letters: Option<Obstacle>,
 }
 
 impl SharedState {
@@ -78,6 +81,7 @@ impl SharedState {
             timed: None,
             letters: Vec::new(),
             has_writer_of_letters: false,
+            obstacle_to_letters: None,
         })
     }
 

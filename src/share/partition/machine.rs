@@ -198,7 +198,7 @@ impl Machine {
         letters
     }
 
-    /// Archives records whose dead letter was written, or could not be written. Returns the changes to store.
+    /// Archives records whose dead letter was written. Returns the changes to store.
     pub(super) fn archive(&mut self, records: Span) -> Vec<StateBatch> {
         let parts: Vec<_> = self
             .runs

@@ -162,6 +162,21 @@ impl SharePartitions {
             .collect()
     }
 
+    /// The share partitions whose dead letters cannot be written, each with the reason. Their groups
+    /// need not have members.
+    pub fn with_waiting_letters(&self) -> Vec<(Arc<SharePartition>, String)> {
+        let registry = self.entries.read();
+        let entries = registry.entries.values().flat_map(HashMap::values);
+        let partitions: Vec<_> = entries.filter_map(RegistryEntry::latest).cloned().collect();
+        drop(registry);
+
+        let waiting = partitions.into_iter().filter_map(|partition| {
+            let why = partition.obstacle_to_letters()?;
+            Some((partition, why))
+        });
+        waiting.collect()
+    }
+
     /// Returns the entry of a share partition for the current leader epoch, and creates it if
     /// necessary.
     fn current_entry(&self, group: &str, id: TopicIdPartition) -> Result<RegistryEntry, ErrorCode> {

@@ -2,12 +2,13 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::super::dependencies::{DeadLetters, Dependencies, WriteLetters};
 use super::super::handle::{AcknowledgementBatch, AcquireLimits, FetchedBatch, SharePartition};
 use super::super::machine::DeadLetter;
 use super::super::opening::open;
-use super::super::runs::{Cause, Span};
+use super::super::runs::{Cause, Span, State};
 use crate::coordinator::persister::Persister;
 use vltava_log::append::pending;
 use vltava_log::producers::Origin;
@@ -330,11 +331,11 @@ fn concurrent_dead_letters_are_written_together() {
         let write = move |letters: DeadLetters| -> Pin<Box<dyn Future<Output = _>>> {
             let sent = sent.clone();
             Box::pin(async move {
-                // The dead-letter queue refuses the records after a while.
+                // The dead-letter queue takes the records after a while.
                 tokio::task::yield_now().await;
                 let firsts: Vec<_> = letters.given_up.iter().map(|some| some.first).collect();
                 sent.send(firsts).expect("the test waits for it");
-                Err(ErrorCode::RequestTimedOut)
+                Ok(Offset::MAX)
             })
         };
         let node = node_with(&replica, Some(Box::new(write))).await;
@@ -350,6 +351,39 @@ fn concurrent_dead_letters_are_written_together() {
         }
         assert_eq!(written.recv().await, Some(vec![3]));
         assert_eq!(written.recv().await, Some(vec![5, 7, 9]));
+    });
+}
+
+#[test]
+fn a_record_is_archived_only_when_its_dead_letter_is_written() {
+    actix_rt::System::new().block_on(async {
+        let (replica, _partition) = running().await;
+        let (sent, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+        let write = move |letters: DeadLetters| -> Pin<Box<dyn Future<Output = _>>> {
+            let (answer, answered) = tokio::sync::oneshot::channel::<Result<Offset, String>>();
+            sent.send((letters.given_up[0].first, answer)).expect("the test waits for it");
+            Box::pin(async move { answered.await.expect("the test answers") })
+        };
+        let node = node_with(&replica, Some(Box::new(write))).await;
+        let partition = open(&node, GROUP, replica, 0, None).await.expect("there is a state");
+        let records = Span::new(0, 2);
+        partition.state.lock().machine.push(records, State::Archiving, 1);
+        let letter = DeadLetter { records, deliveries: 1, cause: Cause::Rejected };
+        partition.queue_dead_letters(&mut partition.state.lock(), vec![letter]);
+
+        let away = "the queue is away";
+        // Each step: the first letter, the records in flight, the reported obstacle, the answer.
+        for (first, in_flight, obstacle, answer) in
+            [(0, 3, None, Err(away.to_owned())), (0, 3, Some(away), Ok(2)), (2, 1, None, Ok(3))]
+        {
+            let attempt = tokio::time::timeout(Duration::from_secs(60), attempts.recv()).await;
+            let (asked, reply) = attempt.ok().flatten().expect("another attempt");
+            node.clock.advance(5_000);
+            assert_eq!((asked, partition.counts().records), (first, in_flight));
+            assert_eq!(partition.obstacle_to_letters().as_deref(), obstacle);
+            reply.send(answer).expect("the writer waits");
+        }
+        vltava_testing::until(|| partition.counts().records == 0).await;
     });
 }
 
