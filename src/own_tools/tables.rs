@@ -31,7 +31,7 @@ const COLUMNS: [&str; 8] =
 
 /// Each change, with the options that only it takes.
 const CHANGES: [(&str, &[&str]); 6] = [
-    ("drop", &[]),
+    ("drop", &["lose-properties"]),
     ("register", &[]),
     ("erase", &["column", "values", "containing"]),
     ("alter", &["set"]),
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[String]) -> i32 {
         let given = CHANGES.iter().filter_map(|&(change, _)| Some((change, parsed.value(change)?)));
         match Vec::from_iter(given)[..] {
             [] if !executes => Ok(list(&tables::list(cluster).await?, parsed.has("json"))),
-            [("drop", name)] => drop_table(cluster, name, executes).await,
+            [("drop", name)] => drop_table(cluster, name, parsed).await,
             [("register", file)] => register(cluster, file, executes).await,
             [("erase", name)] => order(cluster, name, erasure(parsed)?, executes).await,
             [("alter", name)] => order(cluster, name, properties(parsed)?, executes).await,
@@ -251,7 +251,8 @@ async fn find(
     Ok(None)
 }
 
-async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result<i32, Failure> {
+async fn drop_table(cluster: &mut Cluster, name: &str, parsed: &Parsed) -> Result<i32, Failure> {
+    let executes = parsed.has("execute");
     let (entry, table) = find_by_name(cluster, name).await?;
     // If the topic still wrote a table, a new one would take the name at once, and the same command
     // would drop that one too.
@@ -272,10 +273,15 @@ async fn drop_table(cluster: &mut Cluster, name: &str, executes: bool) -> Result
         ));
     }
     if table.mode == "off" {
-        // A table that nobody can read must still be dropped, since that is how it is rebuilt.
         match send_order(cluster, name, Task::KeepProperties, executes).await {
             Ok(Some(report)) => say(&report),
             Ok(None) => return Ok(say_unanswered(name)),
+            Err(Failure { why, .. }) if !parsed.has("lose-properties") => {
+                return Err(Failure::new(format!(
+                    "{name} is not dropped, since its properties cannot be kept for a new table: \
+                     {why}. Try again, or add --lose-properties"
+                )));
+            }
             Err(Failure { why, .. }) => say(&format!(
                 "A new table would begin without its properties, such as vltava.retention.days, \
                  since they cannot be read: {why}\n"

@@ -148,6 +148,8 @@ pub mod header {
     pub const MASKED: &str = "vltava.masked";
     /// A capture has written the record's row again, in a repair (`crate::captures`).
     pub const REPAIR: &str = "vltava.repair";
+    /// The record's row lacks a large value, but its capture knows that a later record deletes it.
+    pub const OUTDATED: &str = "vltava.outdated";
 
     /// Whether a record has the header [`MASKED`].
     pub fn is_masked(record: &crate::wire::records::Record<'_>) -> bool {

@@ -107,6 +107,19 @@ impl<E: Entries> Table<'_, E> {
         self.sweep().await
     }
 
+    /// Stores notes with which [`Self::sweep`], after the next commit, looks at all of the writer's files.
+    pub(crate) async fn note_all_files(&self) -> Result<()> {
+        let end = self.mark.sequence + 1;
+        let commits_in_note = FOLDERS_MAX as i64 * COMMITS_IN_FOLDER;
+        for from in (0..end).step_by(commits_in_note as usize) {
+            let to = end.min(from + commits_in_note);
+            let note = Note { from, to, files: DeletionCandidates::new() };
+            let url = self.folder.new_url(self.mark.sequence, NOTE_ENDING);
+            self.folder.put(&url, serde_json::to_vec(&note)?).await?;
+        }
+        Ok(())
+    }
+
     /// Collects the files that may become unused when `snapshot` expires: its manifest list, its
     /// manifests, and the data files that it removed from the table.
     ///

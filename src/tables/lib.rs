@@ -11,6 +11,7 @@
 //! finds a topic's table. A *turn* is a writer's work for one commit. A writer keeps no records
 //! between two turns, so a few buffers serve any number of tables. Between its turns it carries out
 //! `orders`, such as an `erasure`. `idle` looks after the tables that have no writer,
+//! `refill` empties one whose rows lack a mask,
 //! `succession` keeps the properties of a dropped one, and `last_values` lets a capture read a table's keys.
 //!
 //! # Invariants
@@ -45,6 +46,7 @@ mod merge;
 mod naming;
 mod orders;
 mod reader;
+mod refill;
 mod retention;
 mod rows;
 mod schemas;

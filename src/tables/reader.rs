@@ -395,11 +395,25 @@ impl<'a> Reader<'a> {
         Ok(has_new_records.then_some(chunk))
     }
 
+    /// Whether the leaders of all partitions say that these still begin at offset 0.
+    pub(crate) async fn has_all_records(&self) -> bool {
+        for (number, partition) in self.topic.partitions.iter() {
+            let led =
+                LedPartition { number, leader: partition.leader, epoch: partition.leader_epoch };
+            if !self.ends.contains_key(&number) || self.first_offset(led).await != Some(0) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Asks the leader for the log start offset. `None` if that fails, or if the log starts at 0.
     async fn log_start(&self, led: LedPartition) -> Option<Offset> {
+        self.first_offset(led).await.filter(|start| *start > 0)
+    }
+
+    async fn first_offset(&self, led: LedPartition) -> Option<Offset> {
         let leader = Peer(self.peers, led.leader);
-        let start =
-            internal_topic::offsets(&leader, &[self.target(led)], EARLIEST).await.pop()?.1.ok()?;
-        (start > 0).then_some(start)
+        internal_topic::offsets(&leader, &[self.target(led)], EARLIEST).await.pop()?.1.ok()
     }
 }

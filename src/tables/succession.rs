@@ -7,9 +7,10 @@ use crate::Result;
 use crate::catalog::{Catalog, Entries};
 use crate::erasure::ERASED_AT;
 use crate::folder::Folder;
-use crate::iceberg::metadata::Properties;
+use crate::iceberg::metadata::{Metadata, Properties};
 use crate::orders::is_fixed;
 use vltava_protocol::json::encode;
+use vltava_protocol::tables::Entry;
 use vltava_protocol::types::TopicId;
 
 impl<E: Entries> Catalog<E> {
@@ -21,7 +22,11 @@ impl<E: Entries> Catalog<E> {
         if entry.metadata.is_none() {
             return Ok(String::new());
         }
-        let mut properties = self.load(name, &entry).await?.properties;
+        let Some(Metadata { mut properties, .. }) = self.last_metadata(name, &entry).await? else {
+            return Ok("A new table would begin without its properties, such as \
+                       vltava.retention.days, since its metadata is gone or damaged.\n"
+                .to_owned());
+        };
 
         let mut report = String::new();
         if properties.contains_key(ERASED_AT) {
@@ -41,6 +46,15 @@ impl<E: Entries> Catalog<E> {
             self.dropped().put(&self.kept_url(entry.topic_id), encode(&properties)).await?;
         }
         Ok(report)
+    }
+
+    /// The metadata of a table; `None` if the store or the catalog answers that it has none to read.
+    async fn last_metadata(&self, name: &str, entry: &Entry) -> Result<Option<Metadata>> {
+        if let Some(remote) = self.remote_of(entry)? {
+            return remote.load(name).await;
+        }
+        let file = self.folder(entry).find(entry.metadata.as_deref().unwrap_or_default()).await?;
+        Ok(file.and_then(|json| serde_json::from_slice(&json).ok()))
     }
 
     /// Reads the properties that a dropped table has left to the topic with these ids, the newest first.

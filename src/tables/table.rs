@@ -92,9 +92,7 @@ impl<'a, E: Entries> Table<'a, E> {
         // This also finishes a move to another catalog, if one has begun.
         let entry = catalog.settled_entry(name).await?;
         let metadata = catalog.load(name, &entry).await?;
-        // A plain table, the kind that release 0.3.0 has made, has its mark in another property.
-        let is_plain = metadata.properties.contains_key(PLAIN_MARK);
-        let mark: Mark = property(&metadata, if is_plain { PLAIN_MARK } else { MARK })?;
+        let mark = mark_in(&metadata)?;
         check_history(&entry, &metadata, &mark)?;
 
         let schema =
@@ -257,6 +255,13 @@ fn check_history(entry: &Entry, metadata: &Metadata, mark: &Mark) -> Result<()> 
         .into());
     }
     Ok(())
+}
+
+/// The writers' progress in a table with this `metadata`.
+pub(crate) fn mark_in(metadata: &Metadata) -> Result<Mark> {
+    // A plain table, the kind that release 0.3.0 has made, has its mark in another property.
+    let is_plain = metadata.properties.contains_key(PLAIN_MARK);
+    property(metadata, if is_plain { PLAIN_MARK } else { MARK })
 }
 
 /// Parses the JSON in the property `name`. Fails if it has a field that this release does not know,

@@ -162,6 +162,25 @@ async fn the_files_of_a_lost_commit_go_and_those_of_strangers_stay() {
 }
 
 #[tokio::test]
+async fn a_table_that_is_emptied_for_a_mask_keeps_no_file_and_fills_again() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    site.turns(&mut table, 12, HOUR).await;
+    assert!(table.can_be_refilled(false) && !table.can_be_refilled(true));
+
+    table.empty(Moment { expiry: None, ..site.moment() }).await.unwrap();
+    site.assert_has(12).await;
+    table.empty(site.moment()).await.unwrap();
+    assert_eq!(site.keys("/data/"), Vec::<String>::new());
+    assert_eq!((table.metadata.snapshots.len(), table.rows()), (1, Some(0)));
+
+    site.turns(&mut table, 3, MINUTE).await;
+    site.assert_has(3).await;
+    table.metadata.properties.insert(crate::erasure::ERASED_AT.to_owned(), "1".to_owned());
+    assert!(!table.can_be_refilled(false));
+}
+
+#[tokio::test]
 async fn nothing_is_deleted_while_deletions_are_paused_or_a_snapshot_cannot_be_read() {
     let site = Site::new();
     let mut table = site.open().await;

@@ -163,8 +163,13 @@ pub(crate) fn retention_ms(context: &Context) -> Millis {
     context.config.load().iceberg_snapshot_retention_ms()
 }
 
-fn masked_tags(image: &Image, topic: &str) -> BTreeSet<String> {
+pub(crate) fn masked_tags(image: &Image, topic: &str) -> BTreeSet<String> {
     tables::masked_tags(image, topic).map(str::to_owned).collect()
+}
+
+fn log_config(context: &Context, topic: &str) -> LogConfig {
+    let settings = context.image().configs.topic(topic).cloned().unwrap_or_default();
+    LogConfig::lenient(&context.config.load(), &settings)
 }
 
 impl Writer {
@@ -205,6 +210,8 @@ impl Writer {
         // `last_seen` is the mark as it was last read, by which an idle table is skipped without a
         // request to the store. Forget it if the mode has changed, so that the check below is made.
         self.last_seen.take_if(|(mark, _)| !matches_mode(mark));
+        let masked = masked_tags(&image, &topic.name);
+        self.last_seen.take_if(|(mark, _)| mark.unmasked_tag(&masked).is_some());
 
         let mut upkeep_outcome = Ok(());
         if !self.has_nothing_to_do(context, &reader) {
@@ -222,6 +229,9 @@ impl Writer {
             }
             if table.entry.topic_id != topic.id {
                 return Err("the table has passed to another topic".into());
+            }
+            if table.mark.unmasked_tag(&masked).is_some() {
+                self.empty_if_harmless(context, &mut table, &reader).await?;
             }
             self.update_report(context, &table, &reader);
 
@@ -245,6 +255,22 @@ impl Writer {
             self.current_at = Some(began);
         }
         reader.failure.map_or(upkeep_outcome, |why| Err(why.into()))
+    }
+
+    /// Empties a table with rows that lack a mask, if its topic can fill it again.
+    async fn empty_if_harmless(
+        &mut self,
+        context: &Context,
+        table: &mut Open<'_>,
+        reader: &Reader<'_>,
+    ) -> Result<()> {
+        let is_compacted = log_config(context, &table.entry.topic).compact;
+        if table.can_be_refilled(is_compacted) && reader.has_all_records().await {
+            // If this fails after its commit, the next upkeep deletes the files.
+            self.is_upkeep_due = true;
+            table.empty(moment(context)).await?;
+        }
+        Ok(())
     }
 
     /// Whether there is nothing to do. An idle table costs no request to the store or the catalog.
@@ -428,9 +454,7 @@ impl Writer {
         mark: &mut Mark,
         began: Millis,
     ) {
-        let settings = context.image().configs.topic(topic).cloned().unwrap_or_default();
-        let tombstone_retention_ms =
-            LogConfig::lenient(&context.config.load(), &settings).delete_retention_ms;
+        let tombstone_retention_ms = log_config(context, topic).delete_retention_ms;
         // The last time at which the table is known to have had all records.
         let current_at = mark.current_at.max(self.current_at).unwrap_or(began);
         // Compaction has removed records that were not read. Tombstones may have been among them,

@@ -56,7 +56,7 @@ impl<E: Entries> Catalog<E> {
     }
 
     /// Returns the remote catalog if the table of `entry` is in it.
-    fn remote_of(&self, entry: &Entry) -> Result<Option<&Remote>> {
+    pub(crate) fn remote_of(&self, entry: &Entry) -> Result<Option<&Remote>> {
         if !entry.is_external {
             return Ok(None);
         }

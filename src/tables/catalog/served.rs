@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::folder::Folder;
+use crate::iceberg::metadata::Metadata;
+use crate::table::mark_in;
+use crate::writer::masked_tags;
 use vltava_metadata::tables;
 use vltava_network::http::Head;
 use vltava_protocol::tables::{Entry, split_name};
@@ -139,8 +142,7 @@ impl Reader<'_> {
     }
 
     /// Returns the body of the answer that loads the table `name`: its current metadata file,
-    /// wrapped in the fields of the protocol. The file is passed on as the store has it, without
-    /// parsing it.
+    /// wrapped in the fields of the protocol. The file is passed on as the store has it.
     async fn table(&self, name: &str) -> Result<Vec<u8>, Answer> {
         let context = self.registry.context();
         let not_found = "There is no such table, or this user may not read its topic";
@@ -162,7 +164,10 @@ impl Reader<'_> {
             let json_prefix =
                 format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
             match (Folder { lake, url: entry.folder.clone() }).find(url).await {
-                Ok(Some(file)) => return Ok([json_prefix.as_bytes(), &file, b"}"].concat()),
+                Ok(Some(file)) => {
+                    check_masks(&file, &masked_tags(&context.image(), &entry.topic))?;
+                    return Ok([json_prefix.as_bytes(), &file, b"}"].concat());
+                }
                 // Later commits have removed the file meanwhile, so try the newer entry.
                 Ok(None) if tables::entry(&context.image(), name).as_ref() != Some(&entry) => {}
                 Ok(None) => return Err(unavailable(&format!("The store lacks {url}"))),
@@ -170,4 +175,19 @@ impl Reader<'_> {
             }
         }
     }
+}
+
+/// Refuses the table with this metadata `file` if rows of it have fields of the `masked_tags` in clear.
+fn check_masks(file: &[u8], masked_tags: &BTreeSet<String>) -> Result<(), Answer> {
+    if masked_tags.is_empty() {
+        return Ok(());
+    }
+    let mark = serde_json::from_slice::<Metadata>(file).ok().and_then(|it| mark_in(&it).ok());
+    let mark = mark.ok_or_else(|| unavailable("The table does not tell what its rows mask"))?;
+    let Some(tag) = mark.unmasked_tag(masked_tags) else { return Ok(()) };
+    let why = format!(
+        "The table has earlier rows in which the tag {tag} is not masked. Rebuild it, or add the tag \
+         to iceberg.unmasked.tags: see docs/lake/tables.md"
+    );
+    Err(error(403, "ForbiddenException", &why))
 }

@@ -205,7 +205,7 @@ impl Erasure {
 impl<E: Entries> Table<'_, E> {
     /// Fails if another engine has files or snapshots of its own in the table, whose current snapshot
     /// has these `manifests`. That is only possible in a catalog outside of the cluster.
-    fn check_only_writer(&self, manifests: &[Manifest]) -> Result<()> {
+    pub(crate) fn check_only_writer(&self, manifests: &[Manifest]) -> Result<()> {
         if !manifests.iter().all(is_own) {
             let why = "another engine has written files of it: use DELETE there, rewrite its files \
                        and expire its snapshots";

@@ -6,7 +6,7 @@ use crate::debezium::{BareEvent, Event, Operation, has_placeholder};
 use crate::last::identity;
 use crate::schemas::Wrapping;
 use crate::truncation::{Order, Origin, UNCERTAIN};
-use vltava_protocol::extensions::header::REPAIR;
+use vltava_protocol::extensions::header::{OUTDATED, REPAIR};
 use vltava_schemas::typed::{Cell, Scalar};
 
 const LEFT_OUT: &str = "Debezium has left out a value: set REPLICA IDENTITY FULL";
@@ -62,7 +62,10 @@ impl Rows {
             draft.error.get_or_insert_with(|| "it is no event that changes a row".to_owned());
         } else if draft.value.as_ref().is_some_and(|(_, row)| has_placeholder(row)) {
             draft.error.get_or_insert_with(|| LEFT_OUT.to_owned());
-            self.keys.note_stale(LEFT_OUT);
+            let mut headers = draft.record.headers;
+            if !headers.any(|header| header.key == OUTDATED.as_bytes()) {
+                self.keys.note_stale(LEFT_OUT);
+            }
         }
 
         // The table does not know whom it has erased, so any row of a repair may be such a person's.

@@ -240,6 +240,9 @@ pub const TABLES: Program = Program::new("vltava tables",
         ]),
         ("Changes", &[
             opt("--drop TABLE", "Drop a table that is no longer written. Its files are kept."),
+            opt("--lose-properties",
+                "Let --drop go on although the table's properties cannot be kept for the topic's \
+                 next table, as when its store cannot be reached.").newer(),
             opt("--register FILE",
                 "Continue a table from this metadata file, after a recovery has made the cluster \
                  forget commits. If the table is in an external catalog, give the table's name \
