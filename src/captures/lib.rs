@@ -32,6 +32,7 @@
 //! * The slot is confirmed only up to a committed position. If it is further, the capture stops.
 //! * A snapshot never writes an older state of a row after a newer one.
 //! * Where a topic may differ from its table, the position says why until the table is repaired.
+//! * What the settings have hidden stays `hidden` when the database renames it.
 //! * Memory does not grow with a transaction or a table: a full outbox stops the reading.
 //! * A capture changes no table and no publication. It writes only marks into the database's log.
 //! * No message has a password or the value of a row. Only a check names keys, to those who may read them.
@@ -43,6 +44,7 @@ mod destination;
 mod events;
 mod examination;
 mod failure;
+mod hidden;
 mod outbox;
 mod position;
 mod postgres;

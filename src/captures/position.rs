@@ -1,7 +1,8 @@
 //! How far a capture has come, as the topic `__vltava_captures` stores it.
 //!
 //! The key `ID` has the capture's [`Position`] in the database's log, and each key `ID/OID` the
-//! [`TableState`] of one table. The values are JSON. A field that this release does not know stops the
+//! [`TableState`] of one table. `ID/hidden/OID` has its [`SeenTable`], under a key that release 0.5.0
+//! skips. The values are JSON. A field that this release does not know stops the
 //! capture, because writing the value back would lose it.
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::destination::Destination;
 use crate::failure::{Failure, Result};
+use crate::hidden::SeenTable;
 use crate::postgres::replication::System;
 use crate::postgres::slot::Slot;
 use crate::postgres::{Lsn, Oid, lsn_text};
@@ -61,6 +63,7 @@ pub(crate) struct Partial {
 pub(crate) struct Stored {
     pub(crate) position: Option<Position>,
     pub(crate) tables: BTreeMap<Oid, TableState>,
+    pub(crate) hidden: BTreeMap<Oid, SeenTable>,
     /// Whether there is no position, and the topic of positions was replaced since the capture's creation.
     pub(crate) is_lost: bool,
 }
@@ -134,6 +137,11 @@ pub(crate) fn key(capture: &Capture, table: Option<Oid>) -> String {
     }
 }
 
+/// The key of the names under which a table and its columns were hidden.
+pub(crate) fn hidden_key(capture: &Capture, table: Oid) -> String {
+    format!("{}/hidden/{table}", capture.id)
+}
+
 /// Reads what `capture` has stored. Its earlier runners must be fenced.
 pub(crate) async fn load(destination: &mut Destination, capture: &Capture) -> Result<Stored> {
     if !destination.topic_settings(CAPTURES_TOPIC).await?.is_only_compacted {
@@ -166,6 +174,8 @@ pub(crate) async fn load(destination: &mut Destination, capture: &Capture) -> Re
             stored.position = Some(serde_json::from_slice(&json).map_err(unreadable)?);
         } else if let Some(oid) = rest.strip_prefix('/').and_then(|number| number.parse().ok()) {
             stored.tables.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
+        } else if let Some(oid) = rest.strip_prefix("/hidden/").and_then(|it| it.parse().ok()) {
+            stored.hidden.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
         }
     }
 

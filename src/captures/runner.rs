@@ -113,7 +113,9 @@ async fn delete(job: &Job, mut writer: Writer, stored: Stored) -> Result<()> {
     }
 
     let keys = stored.tables.keys().map(|oid| Some(*oid)).chain([None]);
-    let tombstones = keys.map(|table| (position::key(&job.capture, table), None));
+    let keys = keys.map(|table| position::key(&job.capture, table));
+    let hidden_keys = stored.hidden.keys().map(|oid| position::hidden_key(&job.capture, *oid));
+    let tombstones = keys.chain(hidden_keys).map(|key| (key, None));
     sender::commit(&mut writer, job.capture.partition, tombstones.collect(), job.now()).await?;
     Ok(forget(&job.context, &job.name, &job.capture.id).await?)
 }

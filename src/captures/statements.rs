@@ -1,4 +1,4 @@
-//! The SQL with which snapshots and checks read a table. Pure.
+//! The SQL with which snapshots, checks and look-ups read a table. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use crate::events::layout::Layout;
 use crate::failure::Result;
 use crate::postgres::catalog::{Table, Types};
 use crate::postgres::connection::unexpected_answer;
-use crate::postgres::wire::Row;
+use crate::postgres::wire::{Cell, Row};
 use crate::postgres::{identifier, literal};
 
 /// The prefix of the messages with which a capture marks places in the database's log.
@@ -51,14 +51,70 @@ pub(crate) fn chunk(
         format!("AND ({names}) > ({})", values.join(", "))
     });
 
-    // `>` must be the operator that sorts the key. For a type of an extension, such as `citext`,
-    // PostgreSQL finds that only if the extension's schema is in the search path.
-    let schemas = BTreeSet::from_iter(types.values().map(|it| identifier(&it.schema)));
     format!(
-        "SET LOCAL search_path = pg_catalog, {}; {select} {} ORDER BY {names} LIMIT {limit}",
-        Vec::from_iter(schemas).join(", "),
+        "{}; {select} {} ORDER BY {names} LIMIT {limit}",
+        set_search_path(types),
         range.unwrap_or_default(),
     )
+}
+
+/// `>` and `=` must be the operators that sort a key. For a type of an extension, such as `citext`,
+/// PostgreSQL finds these only if the extension's schema is in the search path.
+fn set_search_path(types: &Types) -> String {
+    let schemas = BTreeSet::from_iter(types.values().map(|it| identifier(&it.schema)));
+    format!("SET LOCAL search_path = pg_catalog, {}", Vec::from_iter(schemas).join(", "))
+}
+
+/// Reads the values that the stream has left out of `row`. `None` if `row` does not tell which it is.
+///
+/// The answer is one row: the transactions that the query sees, whether the names still mean the same
+/// table and columns, whether the row was found, and then a cell for each column.
+pub(crate) fn look_up(
+    layout: &Layout,
+    types: &Types,
+    row: &Row,
+    row_filter: Option<&str>,
+) -> Option<String> {
+    let table = &layout.table;
+    let mut values = Vec::new();
+    let mut conditions = Vec::new();
+    let mut used = Vec::new();
+    for (index, (column, cell)) in table.columns.iter().zip(row).enumerate() {
+        let name = identifier(&column.name);
+        let is_wanted = *cell == Cell::Unchanged && layout.uses(index);
+        let is_identity = table.identity.contains(&column.name);
+        if is_identity {
+            conditions.push(format!("{name} = {}", literal(cell.text().ok()??)));
+        }
+        if is_wanted || is_identity {
+            used.push(format!(
+                "({}, {}, {})",
+                column.number,
+                literal(&column.name),
+                column.type_oid
+            ));
+        }
+        values.push(if is_wanted { name } else { "NULL".to_owned() });
+    }
+    if conditions.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{}; SELECT pg_current_snapshot(), same.is_same, found.* FROM (
+             SELECT count(*) = {} AS is_same FROM pg_attribute
+             WHERE attrelid = {} AND attrelid = {}::regclass AND (attnum, attname, atttypid) IN ({})) same
+         LEFT JOIN (SELECT true, {} FROM {} WHERE {} AND ({})) found ON true",
+        set_search_path(types),
+        used.len(),
+        table.oid,
+        literal(&table.quoted_name()),
+        used.join(", "),
+        values.join(", "),
+        table.as_source(),
+        conditions.join(" AND "),
+        row_filter.unwrap_or("true"),
+    ))
 }
 
 /// The values of `row` after which the next [`chunk`] begins.

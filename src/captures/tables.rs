@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use crate::hidden::Hidden;
 use crate::postgres::catalog::{Column, Published, Table};
 use crate::postgres::visibility::Visibility;
 use crate::postgres::{Lsn, Oid};
@@ -104,9 +105,7 @@ impl Doubt {
             Self::DifferentRows => "differs from its topic, as a check has found",
             Self::DifferentTable => "may differ from its Iceberg table, but not from its topic",
             Self::MissedChanges => "may have had changes that the capture has missed",
-            Self::MissingValue => {
-                "has a placeholder for a large value, and needs REPLICA IDENTITY FULL"
-            }
+            Self::MissingValue => "has a placeholder for a large value",
             Self::OlderRecords => "has begun in a topic that already had records",
             Self::OtherTopic => "was renamed, or its topic was replaced",
             Self::SkippedTruncation => "was truncated, and the settings leave that out",
@@ -132,6 +131,9 @@ pub(crate) struct Tables {
     states: BTreeMap<Oid, TableState>,
     /// The publication's tables, as they were last listed.
     pub(crate) listed: BTreeMap<Oid, Published>,
+    /// Those of them that stay out although the settings choose their names.
+    pub(crate) withheld: BTreeSet<Oid>,
+    pub(crate) hidden: Hidden,
     /// The tables whose states are not stored yet.
     unsaved: BTreeSet<Oid>,
     /// The tables with a snapshot, in the order in which they are read.
@@ -141,8 +143,8 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(states: BTreeMap<Oid, TableState>) -> Self {
-        Self { states, ..Self::default() }
+    pub(crate) fn new(states: BTreeMap<Oid, TableState>, hidden: Hidden) -> Self {
+        Self { states, hidden, ..Self::default() }
     }
 
     pub(crate) fn get(&self, oid: Oid) -> Option<&TableState> {
@@ -167,7 +169,7 @@ impl Tables {
     }
 
     pub(crate) fn has_unsaved(&self) -> bool {
-        !self.unsaved.is_empty()
+        !self.unsaved.is_empty() || self.hidden.has_unsaved()
     }
 
     /// The states that have changed since the last call. A table that is gone has none.
@@ -211,7 +213,8 @@ impl Tables {
 
     /// Updates the state of a listed table. Returns whether its topic lacks rows of it now.
     fn follow_table(&mut self, options: &Options, table: &Published, occasion: Occasion) -> bool {
-        let is_chosen = options.chooses(&table.schema, &table.name);
+        let is_chosen =
+            options.chooses(&table.schema, &table.name) && !self.withheld.contains(&table.oid);
         let before = self.get(table.oid).map(|state| (state.is_chosen, state.membership));
         if before == Some((is_chosen, table.membership)) {
             return false;
@@ -341,13 +344,26 @@ impl Tables {
         }
     }
 
+    /// Whether rows of `table` were written with the values of a column that is hidden now.
+    /// `hidden_before` is what [`Hidden::numbers`] has returned before it saw `table`.
+    pub(crate) fn has_shown_hidden_column(
+        &self,
+        options: &Options,
+        table: &Table,
+        hidden_before: Option<BTreeSet<i16>>,
+    ) -> bool {
+        let Some(state) = self.get(table.oid) else { return false };
+        let mut written = table.columns.iter().filter(|it| state.columns.contains_key(&it.number));
+        written.any(|column| {
+            let was_clear = hidden_before.as_ref().is_some_and(|it| !it.contains(&column.number));
+            !options.writes(table, column) || (was_clear && !column.hidden_as.is_empty())
+        })
+    }
+
     /// Compares a table's columns with those that it had. The database sends no event for a row
     /// whose values have changed that way.
     pub(crate) fn follow_columns(&mut self, options: &Options, table: &Table) {
-        let is_written = |column: &&Column| {
-            options.columns.passes(&format!("{}.{}", table.full_name(), column.name))
-        };
-        let written = Vec::from_iter(table.columns.iter().filter(is_written));
+        let written = Vec::from_iter(table.columns.iter().filter(|it| options.writes(table, it)));
         let columns =
             BTreeMap::from_iter(written.iter().map(|it| (it.number, column_checksum(it))));
         let Some(state) = self.get(table.oid).filter(|state| state.columns != columns) else {
@@ -356,7 +372,11 @@ impl Tables {
 
         // A new column without a default is null in all older rows, and so it is in their records.
         let last_number = state.columns.keys().next_back().copied().unwrap_or(i16::MAX);
-        let is_filled = |column: &&Column| column.is_filled || column.number < last_number;
+        let is_filled = |column: &&Column| {
+            let is_revealed = !column.hidden_as.is_empty()
+                && !column.hidden_as.iter().any(|name| options.hides(name));
+            column.is_filled || column.number < last_number || is_revealed
+        };
         let has_filled =
             written.iter().any(|it| !state.columns.contains_key(&it.number) && is_filled(it));
         let has_altered =

@@ -108,6 +108,7 @@ pub(crate) fn table(
         schema: "public".to_owned(),
         name: name.to_owned(),
         is_partitioned: false,
+        ancestors: Vec::new(),
         logs_whole_rows: false,
         identity: key.clone(),
         key,

@@ -16,6 +16,7 @@ use vltava_testing::json::{check_json, json_samples};
 
 /// The types that are private to another crate, which checks them itself.
 const ELSEWHERE: [&str; 6] = [
+    "capture-hidden",
     "capture-position",
     "capture-table",
     "iceberg-expired",

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::table::Outcome;
 use crate::destination::Destination;
 use crate::failure::Result;
+use crate::hidden::Hidden;
 use crate::position;
 use crate::postgres::Oid;
 use crate::postgres::catalog::Published;
@@ -61,6 +62,8 @@ struct Checker<'a> {
     options: &'a Options,
     destination: Destination,
     committed: watch::Receiver<Committed>,
+    /// A copy of what the session has stored.
+    hidden: Hidden,
     /// No further row or record is read before this time.
     rested_at: Instant,
 }
@@ -91,6 +94,7 @@ pub(crate) async fn run(
             options,
             destination: Destination::new(&job.context, &job.name, &job.capture),
             committed: committed.clone(),
+            hidden: Hidden::default(),
             rested_at: Instant::now(),
         };
         let finished = Box::pin(checker.check(order)).await;
@@ -146,9 +150,10 @@ impl Checker<'_> {
 
         let states = loop {
             if self.job.report.lock().unread_tables == 0 {
-                let states = position::load(&mut self.destination, &self.job.capture).await?.tables;
-                if states.values().all(|state| state.snapshot.is_none()) {
-                    break states;
+                let stored = position::load(&mut self.destination, &self.job.capture).await?;
+                if stored.tables.values().all(|state| state.snapshot.is_none()) {
+                    self.hidden = Hidden::new(stored.hidden);
+                    break stored.tables;
                 }
             }
             self.note_progress("waits for the end of the snapshot".to_owned());

@@ -111,7 +111,9 @@ pub(super) async fn check(
 ) -> Result<Outcome> {
     let options = checker.options;
     let described = database.table(published.oid).await?.ok_or_else(changed_meanwhile)?;
-    let mut table = options.readable_part(described.clone(), published.column_list.as_ref());
+    let mut with_names = described.clone();
+    checker.hidden.apply(options, &mut with_names);
+    let mut table = options.readable_part(with_names, published.column_list.as_ref());
     // The records of changes lack these.
     table.columns.retain(|column| !column.is_generated);
     let types = database.types(table.columns.iter().map(|column| column.type_oid)).await?;

@@ -34,6 +34,8 @@ pub(crate) struct Source {
     pub(crate) previous_commit: Option<Lsn>,
     /// The database from which the change was replicated, and its position there.
     pub(crate) origin: Option<(String, Lsn)>,
+    /// Whether the row has a placeholder, and a later change is known to delete it.
+    pub(crate) is_outdated: bool,
 }
 
 /// What has happened to a table. A row has a cell for each column of the layout.

@@ -43,12 +43,24 @@ impl Format {
         let is_avro = given.choice(&converter, &choices);
         let has_schemas = given.flag(&format!("{converter}.schemas.enable"), true);
 
+        // Each converter has its own setting for this. Either counts for both, so that a change of
+        // the converter does not begin to replace nulls.
+        let replacing = format!("{converter}.replace.null.with.default");
+        let keeping = format!("{converter}.ignore.default.for.nullables");
+        let replaces_nulls = if is_avro {
+            let in_json = given.flag(&replacing, true);
+            !given.flag(&keeping, !in_json)
+        } else {
+            let in_avro = !given.flag(&keeping, false);
+            given.flag(&replacing, in_avro)
+        };
+
         if !is_avro {
             let decimals = [("BASE64", false), ("NUMERIC", true)];
             return Self {
                 is_avro,
                 has_schemas,
-                replaces_nulls: given.flag(&format!("{converter}.replace.null.with.default"), true),
+                replaces_nulls,
                 has_numeric_decimals: given
                     .choice(&format!("{converter}.decimal.format"), &decimals),
             };
@@ -61,8 +73,7 @@ impl Format {
                  registry, and consumers must ask that."
             ));
         }
-        let keeps_nulls = given.flag(&format!("{converter}.ignore.default.for.nullables"), false);
-        Self { is_avro, replaces_nulls: !keeps_nulls, ..Self::default() }
+        Self { is_avro, replaces_nulls, ..Self::default() }
     }
 }
 

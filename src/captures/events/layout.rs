@@ -69,7 +69,7 @@ impl Layout {
         let mut values = Vec::new();
         let mut omitted = Vec::new();
         for (index, column) in table.columns.iter().enumerate() {
-            if !options.columns.passes(&full_name(&table, column)) {
+            if !options.writes(&table, column) {
                 continue;
             }
             match Output::new(options, &table, types, index)? {
@@ -199,7 +199,8 @@ impl Output {
 
         // Debezium would write such a column unmasked.
         let length = Modes::length(types, column.type_oid, column.modifier);
-        let mask = options.masks.of_column(&name, length);
+        let names = table.names_of(column);
+        let mask = options.masks.of_column(&names, length);
         if let Some(mask) = &mask {
             schema = mask.schema(schema).ok_or_else(|| {
                 Failure::Refused(format!(
@@ -210,7 +211,10 @@ impl Output {
 
         let field_name =
             if options.adjusts_field_names { avro_name(&column.name) } else { column.name.clone() };
-        let tags = options.tags.iter().filter(|(_, columns)| columns.may_match(&name));
+        let tags = options
+            .tags
+            .iter()
+            .filter(|(_, columns)| names.iter().any(|name| columns.may_match(name)));
         let field =
             Field { name: field_name, schema, tags: tags.map(|(tag, _)| tag.clone()).collect() };
         Ok(Some(Self { index, kind, mask, field }))

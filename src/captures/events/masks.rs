@@ -63,9 +63,10 @@ impl Masks {
         self.0.iter().map(|(columns, _)| columns)
     }
 
-    /// The mask of the column with this `full_name`, whose values have at most `length` characters.
-    pub(crate) fn of_column(&self, full_name: &str, length: Option<usize>) -> Option<Mask> {
-        let (_, mask) = self.0.iter().find(|(columns, _)| columns.may_match(full_name))?;
+    /// The mask of the column with these full `names`, whose values have at most `length` characters.
+    pub(crate) fn of_column(&self, names: &[String], length: Option<usize>) -> Option<Mask> {
+        let (_, mask) =
+            self.0.iter().find(|(columns, _)| names.iter().any(|name| columns.may_match(name)))?;
         match mask {
             Mask::Hash(hash) => Some(Mask::Hash(Hash { length, ..hash.clone() })),
             Mask::Cut(kept) if length.is_some_and(|length| length <= *kept) => None,

@@ -19,6 +19,7 @@ use crate::postgres::connection::Connection;
 use crate::postgres::login::{self, Purpose};
 use crate::settings::Options;
 use vltava_controller::internal_topics;
+use vltava_metadata::captures;
 use vltava_protocol::captures::Examination;
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::{CAPTURES_TOPIC, host_port};
@@ -39,6 +40,8 @@ const TOPICS_IN_REQUEST: usize = 100;
 /// An examination that is under way.
 struct Examiner<'a> {
     options: &'a Options,
+    /// The settings that the capture has so far, if it exists.
+    former: Option<Options>,
     database: Connection,
     found: &'a mut Examination,
     /// The topics that the capture would create if they are missing.
@@ -98,8 +101,18 @@ async fn look(candidate: &Candidate, found: &mut Examination) -> Result<()> {
                 config.node_id()
             ))
         })?;
-    let mut examiner =
-        Examiner { options: &options, database, found, topics: Vec::new(), published: Vec::new() };
+    let stored = captures::all(&candidate.context.image())
+        .find(|(_, other)| other.id == candidate.capture.id)
+        .map(|(_, capture)| capture.settings);
+    let former = stored.and_then(|settings| Options::read(&settings).ok());
+    let mut examiner = Examiner {
+        options: &options,
+        former,
+        database,
+        found,
+        topics: Vec::new(),
+        published: Vec::new(),
+    };
     let takeover = candidate.capture.takeover.filter(|_| candidate.is_new);
     let needs_slot = candidate.is_new && takeover.is_none();
     let Some(server) = examiner.look_at_server(needs_slot).await? else { return Ok(()) };

@@ -8,10 +8,11 @@ use super::server::Server;
 use super::{Examiner, sentence};
 use crate::events::layout::Layout;
 use crate::failure::Result;
+use crate::hidden::Hidden;
 use crate::postgres::Oid;
 use crate::postgres::catalog::{Published, TABLES_IN_QUERY, Table, Types};
-use crate::settings::Snapshots;
 use crate::settings::names::{Expression, Patterns};
+use crate::settings::{Options, Snapshots, unmatched_refusal};
 
 /// Each table has a topic, and a state in the memory of the capture's broker.
 const TABLES_MAX: usize = 5_000;
@@ -72,20 +73,27 @@ impl Examiner<'_> {
             published: published.into_iter().map(|table| (table.oid, table)).collect(),
             ..Survey::default()
         };
-        let candidates = self.chosen_tables(&survey).await?;
+        let all_tables: Vec<Candidate> = self.database.select(CANDIDATES).await?;
+        self.refuse_unmatched_exclusions(&all_tables);
+        let candidates = self.chosen_tables(all_tables, &survey);
         if candidates.len() > TABLES_MAX {
             self.found.obstacles.push(format!("A capture takes at most {TABLES_MAX} tables."));
             return Ok(());
         }
 
-        let mut unmatched = self.options.hiding_expressions();
+        let mut unmatched = column_expressions(self.options);
         for candidates in candidates.chunks(TABLES_IN_QUERY) {
             let oids = Vec::from_iter(candidates.iter().map(|candidate| candidate.oid));
             let mut tables = self.database.tables(&oids).await?;
             let type_oids =
                 tables.iter().flat_map(|table| &table.columns).map(|column| column.type_oid);
             let types = self.database.types(BTreeSet::from_iter(type_oids)).await?;
-            unmatched.retain(|expression| !tables.iter().any(|it| has_column(it, expression)));
+            for table in &mut tables {
+                Hidden::default().apply(self.options, table);
+                if survey.published.contains_key(&table.oid) || table.has_identity() {
+                    unmatched.retain(|expression| !has_column(table, expression));
+                }
+            }
 
             for candidate in candidates {
                 if let Some(index) = tables.iter().position(|table| table.oid == candidate.oid) {
@@ -100,7 +108,8 @@ impl Examiner<'_> {
             }
         }
 
-        self.note_misspellings(&candidates, &unmatched);
+        self.refuse_unmatched(unmatched, "column", column_expressions);
+        self.note_misspellings(&candidates);
         if survey.topics.is_empty() && self.found.obstacles.is_empty() {
             self.refuse_for_lack_of_tables();
         }
@@ -108,16 +117,41 @@ impl Examiner<'_> {
         Ok(())
     }
 
-    /// Notes the expressions that match nothing. A misspelt one would leave a table out, or let a
-    /// column through that should be hidden. These notes come first, so that they are never cut off.
-    fn note_misspellings(&mut self, candidates: &[Candidate], for_columns: &[&Expression]) {
-        let mut notes = Vec::new();
-        for Expression { text, .. } in for_columns {
-            notes.push(format!(
-                "{text} matches no column, and so hides none. A column is named as in public.orders.note."
-            ));
+    /// Refuses the exclusions that match none of `all_tables`, since a misspelt one lets a table through.
+    fn refuse_unmatched_exclusions(&mut self, all_tables: &[Candidate]) {
+        let mut for_tables = excluded_tables(self.options);
+        let mut for_schemas = excluded_schemas(self.options);
+        for Candidate { schema, name, .. } in all_tables {
+            for_tables.retain(|expression| !expression.matches(&format!("{schema}.{name}")));
+            for_schemas.retain(|expression| !expression.matches(schema));
         }
+        self.refuse_unmatched(for_tables, "table", excluded_tables);
+        self.refuse_unmatched(for_schemas, "schema", excluded_schemas);
+    }
 
+    /// Refuses the `unmatched` expressions for this `kind` of names. One that is `listed` in the former
+    /// settings too may hide something that was renamed, which only the running capture knows.
+    fn refuse_unmatched(
+        &mut self,
+        unmatched: Vec<&Expression>,
+        kind: &str,
+        listed: fn(&Options) -> Vec<&Expression>,
+    ) {
+        let former = self.former.as_ref().map(listed).unwrap_or_default();
+        for expression in unmatched {
+            if former.iter().any(|other| other.text == expression.text) {
+                let note = format!("{} matches no {kind} by its present name.", expression.text);
+                self.found.notes.insert(0, note);
+            } else {
+                self.found.obstacles.push(format!("{}.", unmatched_refusal(expression, kind)));
+            }
+        }
+    }
+
+    /// Notes the expressions for included tables that match nothing. These notes come first, so that
+    /// they are never cut off.
+    fn note_misspellings(&mut self, candidates: &[Candidate]) {
+        let mut notes = Vec::new();
         let names = candidates.iter().map(|table| format!("{}.{}", table.schema, table.name));
         let names = Vec::from_iter(names);
         for expression in self.options.tables.included.iter().flat_map(Patterns::expressions) {
@@ -140,9 +174,12 @@ impl Examiner<'_> {
     }
 
     /// The tables that the settings choose. A partitioned table and its partitions count only once.
-    async fn chosen_tables(&mut self, survey: &Survey) -> Result<Vec<Candidate>> {
-        let mut chosen: Vec<Candidate> = self.database.select(CANDIDATES).await?;
-        chosen.retain(|table| self.options.chooses(&table.schema, &table.name));
+    fn chosen_tables(&self, mut chosen: Vec<Candidate>, survey: &Survey) -> Vec<Candidate> {
+        chosen.retain(|table| {
+            let mut roots = survey.published.get(&table.oid).into_iter().flat_map(|it| &it.roots);
+            self.options.chooses(&table.schema, &table.name)
+                && !roots.any(|(schema, name)| self.options.excludes(schema, name))
+        });
 
         let is_published = |table: &Candidate| survey.published.contains_key(&table.oid);
         let published_roots =
@@ -155,7 +192,7 @@ impl Examiner<'_> {
                     && !published_roots.contains(&table.root)
                     && !has_chosen_root)
         });
-        Ok(chosen)
+        chosen
     }
 
     fn look_at_table(
@@ -254,7 +291,8 @@ impl Examiner<'_> {
             );
         } else if has_large_values && !layout.table.logs_whole_rows && layout.table.has_identity() {
             self.found.notes.push(format!(
-                "An update of {name} leaves out unchanged values of over 2 KB, unless you run: {log_whole_rows}"
+                "An update of {name} leaves out unchanged values of over 2 KB. For a copy, the capture \
+                 looks them up. This spares it the queries: {log_whole_rows}"
             ));
         }
         for column in &layout.omitted {
@@ -297,6 +335,19 @@ impl Examiner<'_> {
 
 /// Whether `expression` matches a column of `table`.
 fn has_column(table: &Table, expression: &Expression) -> bool {
-    let table_name = table.full_name();
-    table.columns.iter().any(|column| expression.matches(&format!("{table_name}.{}", column.name)))
+    let mut names = table.columns.iter().flat_map(|column| table.names_of(column));
+    names.any(|name| expression.matches(&name))
+}
+
+/// The expressions that must match a column.
+fn column_expressions(options: &Options) -> Vec<&Expression> {
+    [options.hiding_expressions(), options.must_match(&options.columns.included)].concat()
+}
+
+fn excluded_tables(options: &Options) -> Vec<&Expression> {
+    options.must_match(&options.tables.excluded)
+}
+
+fn excluded_schemas(options: &Options) -> Vec<&Expression> {
+    options.must_match(&options.schemas.excluded)
 }

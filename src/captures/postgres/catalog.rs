@@ -37,6 +37,8 @@ pub(crate) struct Published {
     pub(crate) column_list: Option<Vec<String>>,
     /// Changes with the names and the types of the columns.
     pub(crate) version: String,
+    /// The schemas and the names of the partitioned tables above it.
+    pub(crate) roots: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -45,6 +47,8 @@ pub(crate) struct Table {
     pub(crate) schema: String,
     pub(crate) name: String,
     pub(crate) is_partitioned: bool,
+    /// The full names of the tables that it is a partition or an heir of, at any depth.
+    pub(crate) ancestors: Vec<String>,
     /// Whether the replica identity is the whole row.
     pub(crate) logs_whole_rows: bool,
     /// The columns of the primary key. Without one, Debezium takes the first unique index.
@@ -73,6 +77,9 @@ pub(crate) struct Column {
     pub(crate) may_be_large: bool,
     /// The default, as SQL.
     pub(crate) default: Option<String>,
+    /// The full names under which the settings have hidden it: see [`crate::hidden`].
+    #[serde(skip)]
+    pub(crate) hidden_as: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -103,6 +110,13 @@ impl Table {
     /// The name by which settings and messages mean the table.
     pub(crate) fn full_name(&self) -> String {
         format!("{}.{}", self.schema, self.name)
+    }
+
+    /// All names by which the settings may hide a `column`. The first is its own.
+    pub(crate) fn names_of(&self, column: &Column) -> Vec<String> {
+        let mut names = vec![format!("{}.{}", self.full_name(), column.name)];
+        names.extend_from_slice(&column.hidden_as);
+        names
     }
 
     pub(crate) fn quoted_name(&self) -> String {
@@ -157,7 +171,12 @@ impl Connection {
                     (SELECT coalesce(hashtextextended(string_agg(
                                 concat_ws(' ', attnum, attname, atttypid, atttypmod), ',' ORDER BY attnum
                             ), 0), 0)::text
-                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) AS version
+                     FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) AS version,
+                    CASE WHEN c.relispartition THEN ARRAY(
+                        SELECT json_build_array(nspname, relname)
+                        FROM pg_partition_ancestors(c.oid) JOIN pg_class above ON above.oid = relid
+                        JOIN pg_namespace home ON home.oid = above.relnamespace WHERE above.oid <> c.oid
+                    ) ELSE '{{}}' END AS roots
              FROM pg_publication_tables listed
              JOIN pg_publication p ON p.pubname = listed.pubname
              JOIN pg_namespace n ON n.nspname = listed.schemaname
@@ -174,6 +193,11 @@ impl Connection {
         self.select(&format!(
             "SELECT c.oid::int8, n.nspname AS schema, c.relname AS name,
                     c.relkind = 'p' AS is_partitioned, c.relreplident = 'f' AS logs_whole_rows,
+                    ARRAY(WITH RECURSIVE above (id) AS (
+                              SELECT inhparent FROM pg_inherits WHERE inhrelid = c.oid
+                              UNION SELECT inhparent FROM pg_inherits JOIN above ON inhrelid = id)
+                          SELECT nspname || '.' || relname FROM above JOIN pg_class parent ON parent.oid = id
+                          JOIN pg_namespace home ON home.oid = parent.relnamespace ORDER BY 1) AS ancestors,
                     coalesce(best.names, '{{}}') AS key, coalesce(best.is_strict, false) AS is_key_strict,
                     coalesce((SELECT {INDEX_COLUMNS} FROM pg_index i
                               WHERE i.indrelid = c.oid AND i.indimmediate AND CASE c.relreplident

@@ -1,6 +1,7 @@
 //! Writes the events of the stream, and moves the position.
 
 use super::Session;
+use super::large_values::LookedUp;
 use super::start::gap;
 use crate::checking;
 use crate::events::envelope::{Operation, Source};
@@ -135,6 +136,7 @@ impl Session<'_> {
             lsn,
             previous_commit: self.previous_commit,
             origin: transaction.origin.clone(),
+            is_outdated: false,
         }))
     }
 
@@ -150,7 +152,7 @@ impl Session<'_> {
 
     async fn take_change(&mut self, change: &Change) -> Result<()> {
         let Some(source) = self.count_change(change.lsn)? else { return Ok(()) };
-        match self.write_change(change, &source).await {
+        match self.write_change(change, source).await {
             Ok(true) => self.pass_change().await,
             Ok(false) => {}
             Err(failure) => {
@@ -163,7 +165,7 @@ impl Session<'_> {
     }
 
     /// Returns whether the change is one of a chosen table.
-    async fn write_change(&mut self, change: &Change, source: &Source) -> Result<bool> {
+    async fn write_change(&mut self, change: &Change, mut source: Source) -> Result<bool> {
         let oid = change.table;
         let Some(mut target) = self.target(oid).await? else { return Ok(false) };
         let old = change.old.as_ref();
@@ -179,6 +181,17 @@ impl Session<'_> {
             return Ok(true);
         }
 
+        let mut whole_row = None;
+        let mut lacks_value = false;
+        if let Some(row) = new.filter(|row| target.layout.lacks_value(row)) {
+            match Box::pin(self.look_up(&target, row, source.xid as u32)).await? {
+                LookedUp::Whole(row) => whole_row = Some(row),
+                LookedUp::Gone => source.is_outdated = true,
+                LookedUp::Unknown => lacks_value = true,
+            }
+        }
+        let new = whole_row.as_ref().or(new);
+
         let operation = match (old, new) {
             (_, Some(new)) if change.is_update => {
                 Operation::Update { old: old.map(Vec::as_slice), new }
@@ -191,11 +204,11 @@ impl Session<'_> {
             self.inherited_records = Box::pin(self.count_inherited(&target, operation)).await?;
         }
         let records_before = self.outbox.unsent_records();
-        if self.write(&mut target, operation, source).await? {
+        if self.write(&mut target, operation, &source).await? {
             self.targets.insert(oid, Some(target.clone()));
         }
 
-        if new.is_some_and(|row| target.layout.lacks_value(row)) {
+        if lacks_value {
             self.tables.doubt(oid, Doubt::MissingValue);
         }
         // A change that the settings leave out has no record that could stand in for the chunk's row.

@@ -7,13 +7,16 @@
 //! * `start` checks that the stream can go on, and creates the slot.
 //! * `changes` writes the events of the stream, and `targets` prepares a table's topic for that.
 //! * `snapshot` reads the rows of tables, and `sweep` deletes the keys that have left them.
+//! * `hiding` keeps renamed tables and columns hidden, and `large_values` completes updates.
 //! * `inherited` finishes the change at which a connector has stopped, after a takeover.
 //! * `upkeep` follows the publication, and keeps the report current.
 //! * `checks` stores the result of a check.
 
 mod changes;
 mod checks;
+mod hiding;
 mod inherited;
+mod large_values;
 mod snapshot;
 mod start;
 mod sweep;
@@ -36,6 +39,7 @@ use crate::checking::{self, Finished};
 use crate::destination::Destination;
 use crate::events::envelope::Encoder;
 use crate::failure::Result;
+use crate::hidden::Hidden;
 use crate::outbox::Outbox;
 use crate::position::{self, Position, Stored};
 use crate::postgres::connection::{Connection, SILENCE_MAX, silence};
@@ -127,7 +131,7 @@ pub(crate) async fn run(
         position: started.position,
         saved: (0, Instant::now()),
         is_asked: false,
-        tables: Tables::new(stored.tables),
+        tables: Tables::new(stored.tables, Hidden::new(stored.hidden)),
         transaction: None,
         previous_commit: None,
         relations: HashMap::new(),
@@ -244,6 +248,9 @@ impl Session<'_> {
             States::from([(position::key(capture, None), Some(encode(&self.position)))]);
         for (oid, state) in self.tables.take_unsaved() {
             states.insert(position::key(capture, Some(oid)), state.map(encode));
+        }
+        for (oid, seen) in self.tables.hidden.take_unsaved() {
+            states.insert(position::hidden_key(capture, oid), Some(encode(seen)));
         }
 
         if commit == Commit::Now {

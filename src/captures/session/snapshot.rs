@@ -163,10 +163,11 @@ impl Session<'_> {
     async fn prepare_table(&mut self, oid: Oid) -> Result<Option<(Table, Rc<Target>)>> {
         let Some(table) = self.database.table(oid).await? else { return Ok(None) };
         if self.reading.prepared.as_ref().is_none_or(|(prepared, _)| *prepared != table) {
+            let mut with_names = table.clone();
+            self.tables.hidden.apply(self.options, &mut with_names);
             let column_list =
                 self.tables.listed.get(&oid).and_then(|listed| listed.column_list.as_ref());
-            let target =
-                self.prepare(self.options.readable_part(table.clone(), column_list)).await?;
+            let target = self.prepare(self.options.readable_part(with_names, column_list)).await?;
             self.reading.prepared = Some((table, target));
             self.reading.chunk_rows = FIRST_CHUNK_ROWS;
         }

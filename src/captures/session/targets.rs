@@ -19,7 +19,7 @@ use crate::postgres::pgoutput::Relation;
 use crate::tables::Binding;
 use vltava_client::partitioner::partition_of;
 use vltava_metadata::undo;
-use vltava_protocol::extensions::header::REPAIR;
+use vltava_protocol::extensions::header::{OUTDATED, REPAIR};
 use vltava_protocol::types::{PartitionId, TopicPartition};
 
 /// How long the catalog is given to show a transaction that the stream has already sent.
@@ -69,7 +69,10 @@ impl Session<'_> {
             self.list_tables(None).await?;
         }
 
-        if !self.options.chooses(&relation.schema, &relation.name) {
+        let roots = self.tables.listed.get(&oid).map(|it| it.roots.clone()).unwrap_or_default();
+        if self.is_withheld(oid, &relation.schema, &relation.name, &roots)
+            || !self.options.chooses(&relation.schema, &relation.name)
+        {
             // The table has been given a chosen name since. This makes the next listing read it.
             if self.tables.get(oid).is_some_and(|state| state.is_chosen && state.snapshot.is_none())
             {
@@ -80,12 +83,14 @@ impl Session<'_> {
 
         let present = self.database.table(oid).await?;
         let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
-        let table = as_in_stream(&relation, present, binding.map_or(&[], |binding| &binding.key));
+        let known_key = binding.map_or(&[][..], |binding| &binding.key);
+        let mut table = as_in_stream(&relation, present.clone(), known_key);
+        self.tables.hidden.apply_to_stream(self.options, &mut table, present.as_ref());
         self.prepare(table).await.map(Some)
     }
 
     /// Waits until queries see the stream's transaction, which may have changed the catalog.
-    async fn await_catalog(&mut self) -> Result<()> {
+    pub(super) async fn await_catalog(&mut self) -> Result<()> {
         let Some(xid) = self.transaction.as_ref().map(|transaction| transaction.begin.xid) else {
             return Ok(());
         };
@@ -232,7 +237,8 @@ impl Session<'_> {
         // This lets an Iceberg table notice that persons who were erased from it may come back.
         let is_repair = matches!(operation, Operation::Read(_))
             && self.tables.is_read_again(target.layout.table.oid);
-        let repair_header = is_repair.then_some((REPAIR, b"true".as_slice()));
+        let header_name = is_repair.then_some(REPAIR).or(source.is_outdated.then_some(OUTDATED));
+        let own_header = header_name.map(|name| (name, b"true".as_slice()));
 
         self.encoder.encode(&target.layout, operation, source, now * 1_000, |record| {
             if self.inherited_records > 0 {
@@ -240,7 +246,7 @@ impl Session<'_> {
                 return;
             }
             let partition = record.key.map_or(sticky, |key| target.partition_of(key));
-            let record = Record { header: record.header.or(repair_header), ..record };
+            let record = Record { header: record.header.or(own_header), ..record };
             self.outbox.push(&target.address(partition), &record, now);
         })
     }
@@ -292,7 +298,8 @@ fn as_in_stream(relation: &Relation, present: Option<Table>, known_key: &[String
         oid: relation.oid,
         schema: relation.schema.clone(),
         name: relation.name.clone(),
-        is_partitioned: false,
+        is_partitioned: present.as_ref().is_some_and(|table| table.is_partitioned),
+        ancestors: Vec::new(),
         logs_whole_rows,
         key,
         is_key_strict: present.is_none_or(|table| table.is_key_strict),

@@ -10,6 +10,7 @@ use super::targets::Target;
 use crate::failure::{Failure, Result};
 use crate::postgres::catalog::TABLES_IN_QUERY;
 use crate::postgres::{Lsn, Oid};
+use crate::settings::Snapshots;
 use crate::tables::{Doubt, Occasion};
 use vltava_protocol::captures::Phase;
 use vltava_protocol::text::OnOneLine;
@@ -26,7 +27,7 @@ pub(super) struct Upkeep {
     /// Whether this session has begun a repair of all tables.
     pub(super) repairs_all_tables: bool,
     listing_due_at: Instant,
-    /// The `version` of each table whose columns were compared with its state.
+    /// The name and the `version` of each table whose columns were compared with its state.
     versions: BTreeMap<Oid, String>,
     /// Where the database's log ended at a time. The capture has yet to get there.
     goal: Option<(Lsn, Millis)>,
@@ -53,6 +54,8 @@ impl Session<'_> {
     /// Lists the tables, follows a new order to repair, and stores both with the position.
     pub(super) async fn begin(&mut self, occasion: Option<Occasion>) -> Result<()> {
         self.list_tables(occasion).await?;
+        self.check_expressions()?;
+        self.tables.hidden.note_complete();
 
         if let Some(repair) = &self.job.capture.repair
             && self.position.repair.as_ref() != Some(&repair.id)
@@ -115,14 +118,15 @@ impl Session<'_> {
 
         let listing = self.database.published_tables(name).await?;
         let later = Occasion::Later { has_all_tables: publication.has_all_tables };
+        self.withhold_tables(&listing);
         self.tables.follow(self.options, listing, occasion.unwrap_or(later));
+        self.follow_columns().await?;
         if self.tables.has_new_snapshot {
             self.reading.forget_target();
         }
         if self.tables.unread.is_empty() {
             self.job.note_wait(None);
         }
-        self.follow_columns().await?;
 
         // A database with very many tables spends at most a twentieth of its time on this.
         self.upkeep.listing_due_at = Instant::now() + LISTING_INTERVAL.max(began.elapsed() * 20);
@@ -130,14 +134,17 @@ impl Session<'_> {
     }
 
     async fn follow_columns(&mut self) -> Result<()> {
-        let versions = self.tables.chosen().map(|(table, _)| (table.oid, table.version.clone()));
+        let versions = self
+            .tables
+            .chosen()
+            .map(|(table, _)| (table.oid, format!("{} {}", table.full_name(), table.version)));
         let versions = BTreeMap::from_iter(versions);
         let is_changed = |oid: &Oid| self.upkeep.versions.get(oid) != versions.get(oid);
         let changed = Vec::from_iter(versions.keys().copied().filter(is_changed));
 
         for oids in changed.chunks(TABLES_IN_QUERY) {
             for table in self.database.tables(oids).await? {
-                self.tables.follow_columns(self.options, &table);
+                self.follow_table_columns(table);
             }
         }
         self.upkeep.versions = versions;
@@ -175,16 +182,24 @@ impl Session<'_> {
         })
     }
 
+    /// Whether a table's topic is meant to be a copy, and has records that can replace each other.
+    pub(super) fn is_keyed_copy(&self, oid: Oid) -> bool {
+        let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
+        binding.is_some_and(|topic| topic.keyed && self.destination.is_copy(&topic.name))
+    }
+
     fn repair_doubted_tables(&mut self) {
-        if !self.options.repairs_by_itself {
-            return;
-        }
         for (oid, name, doubt) in Vec::from_iter(self.doubted_tables()) {
-            // The next update would leave a value out again. An Iceberg table may lack rows because
-            // they were erased. And rows without keys cannot be replaced.
-            let needs_operator = matches!(doubt, Doubt::MissingValue | Doubt::DifferentTable);
+            let is_wanted = match doubt {
+                // The capture has written the placeholder itself.
+                Doubt::MissingValue if self.options.snapshots != Snapshots::Never => true,
+                // An Iceberg table may lack rows because they were erased.
+                Doubt::DifferentTable => false,
+                _ => self.options.repairs_by_itself,
+            };
+            // Rows without keys cannot be replaced.
             let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
-            if !needs_operator && binding.is_some_and(|topic| topic.keyed) {
+            if is_wanted && binding.is_some_and(|topic| topic.keyed) {
                 let reason = format!("{} {}", OnOneLine(&name), doubt.words());
                 tracing::info!(capture = self.job.name, reason, "the capture repairs a table");
                 self.tables.begin_snapshot(oid, true);

@@ -22,12 +22,14 @@ use self::transforms::Transforms;
 use crate::events::form::Format;
 use crate::events::masks::Masks;
 use crate::events::unwrap::Unwrap;
-use crate::postgres::catalog::Table;
+use crate::postgres::catalog::{Column, Table};
 use crate::values::Modes;
 use vltava_protocol::captures::{PUBLICATION, SLOT, Settings};
 use vltava_protocol::types::{Millis, list_items};
 
 const CHECKED_ROWS_PER_SECOND: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+/// The setting with the expressions that may match nothing.
+const UNMATCHED: &str = "unmatched.expressions";
 
 /// All that a capture's settings say.
 pub(crate) struct Options {
@@ -49,6 +51,8 @@ pub(crate) struct Options {
     pub(crate) schemas: Filter,
     pub(crate) tables: Filter,
     pub(crate) columns: Filter,
+    /// The expressions of other settings that may match nothing, such as one for a future column.
+    unmatched: Patterns,
     /// The stream never has generated columns. This says whether snapshots do.
     pub(crate) reads_generated_columns: bool,
     /// The entries of `message.key.columns`: tables, and the columns that make their keys.
@@ -120,6 +124,7 @@ impl Options {
             schemas: Filter::read(given, "schema"),
             tables: Filter::read(given, "table"),
             columns: Filter::read(given, "column"),
+            unmatched: given.patterns(UNMATCHED).unwrap_or_default(),
             reads_generated_columns: given.flag("include.generated.columns", true),
             custom_keys: read_custom_keys(given),
             masks: Masks::read(given),
@@ -154,11 +159,40 @@ impl Options {
         self.schemas.passes(schema) && self.tables.passes(&format!("{schema}.{table}"))
     }
 
-    /// All expressions for columns that are excluded, masked or tagged.
-    pub(crate) fn hiding_expressions(&self) -> Vec<&Expression> {
+    /// Whether a table is left out by an expression, and not merely missing from a list of included ones.
+    pub(crate) fn excludes(&self, schema: &str, table: &str) -> bool {
+        self.schemas.excludes(schema) || self.tables.excludes(&format!("{schema}.{table}"))
+    }
+
+    /// The lists of columns that are excluded, masked or tagged.
+    fn hiding_lists(&self) -> impl Iterator<Item = &Patterns> {
         let tagged = self.tags.iter().map(|(_, columns)| columns);
-        let lists = self.columns.excluded.iter().chain(self.masks.patterns()).chain(tagged);
-        lists.flat_map(Patterns::expressions).collect()
+        self.columns.excluded.iter().chain(self.masks.patterns()).chain(tagged)
+    }
+
+    /// Whether the column with this `full_name` is excluded, masked or tagged.
+    pub(crate) fn hides(&self, full_name: &str) -> bool {
+        self.hiding_lists().any(|list| list.may_match(full_name))
+    }
+
+    /// Whether a `column` is written, be it masked.
+    pub(crate) fn writes(&self, table: &Table, column: &Column) -> bool {
+        table.names_of(column).iter().all(|name| self.columns.passes(name))
+    }
+
+    /// The expressions that must hide a column.
+    pub(crate) fn hiding_expressions(&self) -> Vec<&Expression> {
+        self.must_match(self.hiding_lists())
+    }
+
+    /// The expressions in `lists` that must match something.
+    pub(crate) fn must_match<'a>(
+        &self,
+        lists: impl IntoIterator<Item = &'a Patterns>,
+    ) -> Vec<&'a Expression> {
+        let expressions = lists.into_iter().flat_map(Patterns::expressions);
+        let allowed = self.unmatched.expressions();
+        expressions.filter(|it| allowed.iter().all(|other| other.text != it.text)).collect()
     }
 
     /// A table with only the columns that a snapshot reads. `column_list` is that of the publication.
@@ -178,6 +212,20 @@ impl Options {
     pub(crate) fn skips(&self, letter: &str) -> bool {
         self.skipped.iter().any(|skipped| skipped == letter)
     }
+}
+
+/// Why an `expression` is refused that matches no name of this `kind`, such as `column`.
+pub(crate) fn unmatched_refusal(expression: &Expression, kind: &str) -> String {
+    let example = match kind {
+        "column" => "public.orders.note",
+        "table" => "public.orders",
+        _ => "public",
+    };
+    format!(
+        "{} matches no {kind}. A {kind} is named as in {example}. Correct or remove the expression, \
+         or list it in {UNMATCHED} if it is for a {kind} that is still to come",
+        expression.text
+    )
 }
 
 fn read_slot(given: &mut Given) -> String {

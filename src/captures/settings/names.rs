@@ -74,7 +74,11 @@ impl Filter {
 
     pub(crate) fn passes(&self, name: &str) -> bool {
         let is_included = self.included.as_ref().is_none_or(|patterns| patterns.matches(name));
-        is_included && !self.excluded.as_ref().is_some_and(|patterns| patterns.may_match(name))
+        is_included && !self.excludes(name)
+    }
+
+    pub(crate) fn excludes(&self, name: &str) -> bool {
+        self.excluded.as_ref().is_some_and(|patterns| patterns.may_match(name))
     }
 }
 

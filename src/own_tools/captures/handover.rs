@@ -25,8 +25,9 @@ use vltava_tools::{complain, say};
 /// its next offset.
 const HANDED_BACK: &str = "handed_back_by_vltava";
 /// The beginnings of the settings that change no record, and so may differ between the two.
-const HARMLESS: [&str; 10] = [
+const HARMLESS: [&str; 11] = [
     "connector.class",
+    "unmatched.expressions",
     "database.",
     "topic.creation.",
     "slot.failover",

@@ -9,7 +9,7 @@
 mod connect;
 mod handover;
 mod report;
-mod settings;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 mod verify;

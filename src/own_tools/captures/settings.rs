@@ -21,25 +21,53 @@ const CERTIFICATES: [&str; 3] = ["database.sslrootcert", "database.sslcert", "da
 /// A larger file of authorities does not fit into the settings, and must lie on the brokers.
 const CERTIFICATE_BYTES_MAX: u64 = 16 << 10;
 
-/// What `--from` sets otherwise than Debezium, so that each topic stays a copy of its table.
+/// What a new capture has otherwise than Debezium, so that each topic stays a copy of its table.
 const EXACT_COPY: [(&str, &str); 4] = [
     ("skipped.operations", "none"),
     ("include.generated.columns", "false"),
     ("slot.failover", "true"),
-    ("topic.creation.default.cleanup.policy", "compact"),
+    (CLEANUP_POLICY, "compact"),
 ];
-const AVRO: [(&str, &str); 4] = [
-    ("key.converter", "avro"),
-    ("value.converter", "avro"),
+const CLEANUP_POLICY: &str = "topic.creation.default.cleanup.policy";
+const AVRO: [(&str, &str); 2] = [
     ("value.converter.ignore.default.for.nullables", "true"),
     // A change of a table is a fact. A registry that refused it would only stop the capture.
     ("schema.compatibility", "NONE"),
 ];
-const JSON: [(&str, &str); 3] = [
-    ("key.converter", "json"),
-    ("value.converter", "json"),
-    ("value.converter.replace.null.with.default", "false"),
-];
+const JSON: [(&str, &str); 1] = [("value.converter.replace.null.with.default", "false")];
+
+/// The values that a new capture with these `settings` gets for those that it lacks. There are none
+/// for the settings of a connector, whose consumers expect Debezium's records.
+pub(crate) fn exact_copy(settings: &Settings) -> Settings {
+    if settings.contains_key("connector.class") {
+        return Settings::new();
+    }
+    let converter = settings.get("value.converter").map(|name| name.to_ascii_lowercase());
+    let formats: &[_] = if converter.is_some_and(|it| it.contains("avro")) { &AVRO } else { &JSON };
+    let pairs = EXACT_COPY.iter().chain(formats);
+    let mut values =
+        Settings::from_iter(pairs.map(|(key, value)| ((*key).into(), (*value).into())));
+
+    // Compaction would switch off a retention that the user has chosen.
+    if settings.keys().any(|key| key.starts_with("topic.creation.") && key.contains(".retention."))
+    {
+        values.remove(CLEANUP_POLICY);
+    }
+    values.extend(unwrapped_nulls(settings));
+    values
+}
+
+/// Whether [`exact_copy`] gives this value to some captures.
+pub(crate) fn is_of_exact_copy(key: &str, value: &str) -> bool {
+    let keeps_nulls = key.ends_with(".replace.null.with.default") && value == "false";
+    keeps_nulls || EXACT_COPY.iter().chain(&AVRO).any(|pair| *pair == (key, value))
+}
+
+/// The setting that keeps `ExtractNewRecordState` from replacing nulls, if `settings` have that.
+fn unwrapped_nulls(settings: &Settings) -> Option<(String, String)> {
+    let (key, _) = settings.iter().find(|(_, class)| class.ends_with(".ExtractNewRecordState"))?;
+    Some((format!("{}.replace.null.with.default", key.strip_suffix(".type")?), "false".to_owned()))
+}
 
 /// The name and the settings of the capture that `--create` asks for.
 pub(super) fn of_new_capture(parsed: &Parsed) -> Result<(String, Settings), Failure> {
@@ -77,6 +105,11 @@ pub(super) fn with_options(mut settings: Settings, parsed: &Parsed) -> Result<Se
             Some(value) => settings.insert(key, value),
             None => settings.remove(&key),
         };
+    }
+    if parsed.has("from")
+        && let Some((key, value)) = unwrapped_nulls(&settings)
+    {
+        settings.entry(key).or_insert(value);
     }
     if parsed.has("from") && !settings.contains_key(PASSWORD) {
         settings.extend(ask_for_password()?.map(|password| (PASSWORD.to_owned(), password)));
@@ -143,19 +176,15 @@ pub(super) fn read_connector(text: &str) -> Result<(Option<String>, Settings), S
 
 /// The settings of the capture `name` of the database at `url`, with records in this `format`.
 pub(super) fn from_url(name: &str, url: &str, format: &str) -> Result<Settings, String> {
-    let formats: &[_] = match format {
-        "avro" => &AVRO,
-        "json" => &JSON,
-        _ => return Err("--format is avro or json".to_owned()),
-    };
+    if !["avro", "json"].contains(&format) {
+        return Err("--format is avro or json".to_owned());
+    }
     let mut settings =
         read_url(url).ok_or("--from needs the form postgresql://USER@HOST[:PORT]/DATABASE")?;
-    settings.extend(
-        EXACT_COPY
-            .iter()
-            .chain(formats)
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
-    );
+    for converter in ["key.converter", "value.converter"] {
+        settings.insert(converter.to_owned(), format.to_owned());
+    }
+    settings.extend(exact_copy(&settings));
 
     // A slot's name may have fewer kinds of characters than a capture's.
     let slot = format!("vltava_{}", name.to_ascii_lowercase().replace(['.', '-'], "_"));

@@ -15,6 +15,7 @@ use super::overrides::LATE;
 use super::steps::{Action, Plan, Step};
 use super::wanted::Wanted;
 use super::{ALL_BROKERS, ITERATIONS, PAUSE, Settings};
+use crate::captures::settings::exact_copy;
 use crate::command::Failure;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::{TIMEOUT_MS, acls, settings, topics, users};
@@ -192,16 +193,18 @@ fn link_change(wanted: &Wanted, name: &str, steps: &[&Step]) -> AlterConfigsReso
 /// Builds the change that carries out `steps`, which are all those for the capture `name` and its settings.
 fn capture_change(wanted: &Wanted, name: &str, steps: &[&Step]) -> Change {
     let settings = wanted.capture(name);
+    let defaults = exact_copy(&settings);
     let mut values =
         BTreeMap::from_iter(settings.clone().into_iter().map(|(key, value)| (key, Some(value))));
     for step in steps {
         match (&step.item, &step.action) {
             (Item::Capture(_), Action::Remove) => return Change::Aim(Goal::Delete),
             (Item::Capture(_), _) => {
+                let settings = defaults.into_iter().chain(settings).collect();
                 return Change::Create { id: Uuid::random().to_string(), settings, takeover: None };
             }
             (Item::CaptureSetting(_, key), Action::Remove) => {
-                values.insert(key.clone(), None);
+                values.insert(key.clone(), defaults.get(key).cloned());
             }
             _ => {}
         }

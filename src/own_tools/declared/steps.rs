@@ -18,6 +18,7 @@ use super::present::{Present, PresentLink};
 use super::record::{Note, Notes, Owners, Record};
 use super::wanted::Wanted;
 use super::{Settings, lockout};
+use crate::captures::settings::is_of_exact_copy;
 use crate::command::list;
 use vltava_config::{Config, master_key};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
@@ -288,7 +289,10 @@ impl Planner<'_> {
             let concerns_files = has_entry || former_entries.contains(&entry);
             let is_setting = matches!(item, Item::LinkSetting(..) | Item::CaptureSetting(..));
             let goes_with_entry = is_setting && !has_entry;
-            if !concerns_files || goes_with_entry {
+            // A new capture gets such values although the files lack them.
+            let is_default = matches!(item, Item::CaptureSetting(_, key)
+                if is_of_exact_copy(key, &present.items[item]));
+            if !concerns_files || goes_with_entry || is_default {
                 continue;
             }
 
