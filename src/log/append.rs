@@ -380,7 +380,18 @@ impl Log {
             if append.origin == Origin::Client {
                 self.recall_batches(header);
             }
-            match self.stage(append, header, batch) {
+            let mut staged = self.stage(append, header, batch);
+            let is_unexpected = match &staged {
+                Ok(staged) => *staged != Staged::Fresh,
+                Err(error) => error.code == ErrorCode::OutOfOrderSequenceNumber,
+            };
+            if is_unexpected
+                && append.origin == Origin::Client
+                && self.forget_restored_producer(header)
+            {
+                staged = self.stage(append, header, batch);
+            }
+            match staged {
                 Ok(Staged::Fresh) => {}
                 Ok(Staged::Duplicate(original)) => {
                     self.producers.undo();

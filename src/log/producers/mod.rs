@@ -42,6 +42,7 @@ use vltava_protocol::wire::records::{
 use vltava_runtime::faults;
 
 mod entry;
+mod restored;
 pub mod snapshot;
 mod verification;
 

@@ -261,3 +261,31 @@ fn a_fully_truncated_log_knows_no_producers() {
     log.set_high_watermark(13);
     assert_eq!((log.view().last_stable_offset(), log.producers().len()), (13, 0));
 }
+
+#[test]
+fn a_producer_of_a_restored_batch_does_not_pass_for_a_new_one_with_its_id() {
+    let single = |sequence: i32, timestamp: Millis| {
+        let mut builder = BatchBuilder::new().producer(9, 0, sequence);
+        builder.append(timestamp, None, Some(b"value"));
+        builder
+    };
+    // The new producer has written `written` batches before this replica leads.
+    for written in 0..3 {
+        let (files, mut log) = new_log(LogSettings::default());
+        crate::partition_metadata::write(&files, dir(), vltava_protocol::types::Uuid::ONE).unwrap();
+        files.set_modified(&dir().join(names::PARTITION_METADATA), NOW).unwrap();
+        let restored = (0..3).map(|sequence| (single(sequence, NOW - 9), 0));
+        let new = (0..written).map(|sequence| (single(sequence, NOW), 1));
+        for (offset, (builder, epoch)) in (0..).zip(restored.chain(new)) {
+            let batch = builder.base_offset(offset).partition_leader_epoch(epoch).build();
+            log.append_as_follower(&batch, EPOCH, NOW).unwrap();
+        }
+        append(&mut log, batch(1, 1, NOW)).unwrap();
+
+        assert!(append(&mut log, single(2, NOW - 9).build()).unwrap().duplicate);
+        for sequence in written..4 {
+            assert!(!append(&mut log, single(sequence, NOW).build()).unwrap().duplicate);
+            assert!(append(&mut log, single(sequence, NOW).build()).unwrap().duplicate);
+        }
+    }
+}
