@@ -127,6 +127,14 @@ pub(crate) fn run(arguments: &[String]) -> i32 {
     }
 }
 
+/// Keeps other users of the machine out of the files that this process creates, which have records
+/// and secrets. The umask still decides for the group, with which containers share their files.
+fn hide_new_files() {
+    use rustix::fs::Mode;
+    use rustix::process::umask;
+    umask(umask(Mode::RWXO) | Mode::RWXO);
+}
+
 /// Returns the tool that a link to this binary stands for: `topics` for `/usr/bin/kafka-topics.sh`.
 fn tool_of_link(program: &str) -> Option<String> {
     let name = std::path::Path::new(program).file_name()?.to_str()?;
@@ -177,6 +185,9 @@ fn help_of(words: &[String]) -> Option<String> {
 
 /// Runs `command` with its `arguments`, and returns the exit code.
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
+    if command != "man" {
+        hide_new_files();
+    }
     // `cluster` is one of Kafka's tools, but `cluster status` is ours.
     if let ("cluster", [action, rest @ ..]) = (command, arguments)
         && action == "status"
