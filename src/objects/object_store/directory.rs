@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,14 +19,20 @@ use super::{Error, run_blocking};
 use vltava_protocol::types::Uuid;
 
 const UNFINISHED: &str = ".part";
+/// The mode of folders that leaves it to the umask who may read them.
+pub(super) const SHARED: u32 = 0o777;
+/// The mode of folders for their owner alone.
+pub(super) const PRIVATE: u32 = 0o700;
 
 pub(super) struct Directory {
     root: Arc<Path>,
+    /// The mode of new folders. Files get it without the right to execute.
+    mode: u32,
 }
 
 impl Directory {
-    pub(super) fn new(root: PathBuf) -> Self {
-        Self { root: root.into() }
+    pub(super) fn new(root: PathBuf, mode: u32) -> Self {
+        Self { root: root.into(), mode }
     }
 
     /// Runs `work` with the path of a key, on a thread that may wait.
@@ -73,12 +79,12 @@ fn parent_folder(path: &Path) -> &Path {
 }
 
 /// Makes a folder and those above it, with names that outlast a power failure.
-fn make_folder(folder: &Path) -> io::Result<()> {
+fn make_folder(folder: &Path, mode: u32) -> io::Result<()> {
     if folder.is_dir() || folder == Path::new(".") {
         return Ok(());
     }
-    make_folder(parent_folder(folder))?;
-    fs::create_dir_all(folder)?;
+    make_folder(parent_folder(folder), mode)?;
+    fs::DirBuilder::new().recursive(true).mode(mode).create(folder)?;
     match File::open(parent_folder(folder)) {
         // Skips the sync of the parent folder if it is writable but not readable.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
@@ -87,10 +93,12 @@ fn make_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Creates the temporary `.part` file for `path`, and returns its id.
-fn begin(path: &Path) -> Result<String, Error> {
+fn begin(path: &Path, mode: u32) -> Result<String, Error> {
     let id = Uuid::random().to_string();
-    let create =
-        || make_folder(parent_folder(path)).and_then(|()| File::create(part_path(path, &id)));
+    let create = || {
+        make_folder(parent_folder(path), mode)?;
+        File::options().write(true).create_new(true).mode(mode & 0o666).open(part_path(path, &id))
+    };
     // Retries once: a concurrent deletion may have removed the folder while it was empty.
     create().or_else(|_| create()).map_err(store_error)?;
     Ok(id)
@@ -207,8 +215,9 @@ impl Backend for Directory {
     }
 
     fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
+        let mode = self.mode;
         self.attempt(key, move |path| {
-            let id = begin(path)?;
+            let id = begin(path, mode)?;
             let written = write(path, &id, &body, 0).and_then(|()| finish(path, &id, is_new));
             if written.is_err() {
                 let _ = fs::remove_file(part_path(path, &id));
@@ -244,7 +253,8 @@ impl Backend for Directory {
     }
 
     fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String> {
-        self.attempt(key, begin)
+        let mode = self.mode;
+        self.attempt(key, move |path| begin(path, mode))
     }
 
     fn part<'a>(&'a self, upload: &'a MultipartUpload, body: Bytes) -> Attempt<'a, Receipt> {

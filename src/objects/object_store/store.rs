@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::azure::{self, Azure};
 use super::backend::{Backend, Found, Page};
-use super::directory::Directory;
+use super::directory::{Directory, PRIVATE, SHARED};
 use super::gcs::{self, Gcs};
 use super::retry::{RetryPolicy, Retrying};
 use super::s3::{self, S3, Variables};
@@ -68,7 +68,12 @@ impl Store {
 
     /// A store in the directory `root`, which is created with the first write.
     pub fn directory(root: PathBuf, retry_policy: RetryPolicy) -> Self {
-        Self::new(Directory::new(root), retry_policy)
+        Self::new(Directory::new(root, SHARED), retry_policy)
+    }
+
+    /// As [`Store::directory`], but only this user may read what it writes.
+    pub fn private_directory(root: PathBuf, retry_policy: RetryPolicy) -> Self {
+        Self::new(Directory::new(root, PRIVATE), retry_policy)
     }
 
     /// The store at `s3://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `gs://BUCKET/PREFIX`, configured as the other

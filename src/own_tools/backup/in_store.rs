@@ -40,6 +40,7 @@ pub async fn restore(
         let wanted = Wanted {
             topics: Some(IncludeList::new(topics)?),
             replication_factor,
+            ignores_acls: false,
             keeps_retention: false,
             trusts_schemas: false,
             keys: None,

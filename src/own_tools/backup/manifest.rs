@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use vltava_config::master_key;
+use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
+use vltava_protocol::wire::records::checksum;
+use vltava_tools::options::Exception;
 
 /// The latest version of the manifest format, which has encrypted files. A backup without any has version 1.
 pub(super) const FORMAT: u32 = 2;
@@ -43,6 +46,9 @@ pub(super) struct Topic {
     pub(super) inherited: BTreeMap<String, String>,
     /// The partitions, by index.
     pub(super) partitions: Vec<Partition>,
+    /// Whether this backup and all earlier ones have only encrypted files of the topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_all_encrypted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -121,6 +127,17 @@ impl Manifest {
         self.topics.iter().flat_map(Topic::files).map(|file| file.bytes).sum()
     }
 
+    /// Gives the topics the master keys and masks that they have got by the time of a `later` backup.
+    pub(super) fn protect_like(&mut self, later: &Self) {
+        for topic in &mut self.topics {
+            let Some(later_topic) = later.topic(&topic.name, &topic.id) else { continue };
+            if topic.protect_like(later_topic) {
+                // The tags are on the fields only in the later schemas.
+                self.schemas.clone_from(&later.schemas);
+            }
+        }
+    }
+
     /// The topic with this name and id.
     pub(super) fn topic(&self, name: &str, id: &str) -> Option<&Topic> {
         self.topics.iter().find(|topic| topic.name == name && topic.id == id)
@@ -134,7 +151,41 @@ impl Manifest {
     }
 }
 
+impl File {
+    /// Fails unless the file has these `bytes`.
+    pub(super) fn check(&self, bytes: &[u8]) -> Result<(), Exception> {
+        if bytes.len() as u64 != self.bytes || checksum(bytes) != self.crc {
+            return Err(Exception::plain(format!(
+                "{} is damaged: its checksum is wrong",
+                self.name
+            )));
+        }
+        Ok(())
+    }
+}
+
 impl Topic {
+    /// Takes the master key and the mask of the same topic at a `later` time, as far as it has
+    /// gained them. Returns whether it has gained a masked tag.
+    pub(super) fn protect_like(&mut self, later: &Self) -> bool {
+        if let Some(key) = later.master_key()
+            && self.master_key().is_none()
+        {
+            self.configs.insert(ENCRYPTION_KEY.to_owned(), key.to_owned());
+        }
+
+        let has_new_tag =
+            tags_in(&later.configs).any(|tag| !tags_in(&self.configs).any(|own| own == tag));
+        if has_new_tag {
+            let is_of_mask =
+                |key: &str| key.starts_with("masked.") || key.starts_with("pseudonym.");
+            self.configs.retain(|key, _| !is_of_mask(key));
+            self.configs
+                .extend(later.configs.clone().into_iter().filter(|(key, _)| is_of_mask(key)));
+        }
+        has_new_tag
+    }
+
     /// The backup files of all the topic's partitions.
     pub(super) fn files(&self) -> impl Iterator<Item = &File> {
         self.partitions.iter().flat_map(|partition| &partition.files)
@@ -161,6 +212,21 @@ impl Topic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_earlier_backup_gets_the_protections_that_were_added_since() {
+        let with = |configs: &[(&str, &str)]| {
+            let configs = configs.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+            let topic = Topic { configs: configs.collect(), ..Topic::default() };
+            Manifest { topics: vec![topic], ..Manifest::default() }
+        };
+        let protections = [("encryption.key", "cards-1"), ("masked.tags", "PII")];
+        let mut earlier = with(&[]);
+        earlier.protect_like(&with(&[protections[0], protections[1], ("retention.ms", "1")]));
+        assert_eq!(earlier, with(&protections));
+        earlier.protect_like(&with(&[]));
+        assert_eq!(earlier, with(&protections));
+    }
 
     #[test]
     fn an_infinite_quota_does_not_break_a_backup() {

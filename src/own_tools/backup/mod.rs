@@ -4,12 +4,15 @@
 //! A backup is `save`, `copying` and `reading`; a restore is `restore`, `limits` and `writing`. `place` and `manifest`
 //! have the stored form. Neither reports success before it has read back all that it has written.
 //!
-//! `masks` checks that masked topics stay so.
+//! `masks` and `acls` check that a restored topic stays protected. `earlier` encrypts old backups of a topic that has
+//! got a master key.
 //!
 //! `tiered` is a separate restore, from the remote segments of tiered storage.
 
+mod acls;
 mod bucket;
 mod copying;
+mod earlier;
 mod encrypted;
 pub mod in_store;
 mod leaders;
@@ -36,8 +39,8 @@ use vltava_protocol::clock::Clock;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::copies::{BACKUP, RESTORE};
 use vltava_tools::options::Exception;
+use vltava_tools::say;
 use vltava_tools::tool::{self, IncludeList};
-use vltava_tools::{complain, say};
 
 /// Runs `vltava backup`: makes a backup, or lists the existing ones.
 pub(crate) fn run_backup(args: &[String]) -> i32 {
@@ -63,27 +66,16 @@ pub(crate) fn run_restore(args: &[String]) -> i32 {
     })
 }
 
-/// Makes a backup, prints its summary, and warns of encrypted topics that it has stored unencrypted.
+/// Makes a backup, and prints its summary.
 async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let keys = encrypted::master_keys(parsed)?;
     let mut order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
     order.allows_masked = parsed.has("allow-masked");
+    order.allows_unencrypted = parsed.has("allow-unencrypted");
 
     let saved = save::save(&mut cluster, place, &order, &mut print_line).await?;
     say(&format!("{}: {}\n", order.name, summary(&saved.manifest)));
-
-    for topic in &saved.manifest.topics {
-        if let Some(key) = topic.master_key()
-            && topic.files().any(|file| file.key.is_none())
-        {
-            complain(&format!(
-                "warning: {} is encrypted, but the backup has its records unencrypted, and destroying the key {key} \
-                 will not destroy them. --encryption-keys encrypts them\n",
-                topic.name
-            ));
-        }
-    }
     saved.check()
 }
 
@@ -116,13 +108,20 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
         topics: parsed.value("topics").map(IncludeList::new).transpose()?,
         replication_factor: factor.transpose()?,
         trusts_schemas: parsed.has("trust-schemas"),
+        ignores_acls: parsed.has("without-acls"),
         keeps_retention: parsed.has("keep-retention"),
         keys: encrypted::master_keys(parsed)?,
         now: Clock::System.now(),
     };
 
     let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;
-    let manifest = place.manifest(parsed.value("backup")).await?;
+    let mut manifest = place.manifest(parsed.value("backup")).await?;
+    if parsed.has("backup")
+        && let Some(name) = place.backups().await?.pop()
+        && let Some(latest) = place.find(&name).await?
+    {
+        manifest.protect_like(&latest);
+    }
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     restore::restore(&mut cluster, &place, &manifest, &wanted, print_line).await
 }

@@ -7,8 +7,8 @@
 //! unfinished.json               the files of a backup that has failed: see `progress`
 //! ```
 //!
-//! The files of a backup never change after they are written. The list of backups is written last. Each file is read
-//! back before it counts as written.
+//! The files of a backup change only when `earlier` encrypts them. The list of backups is written last. Each file is
+//! read back before it counts as written.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use bytes::Bytes;
 
 use super::bucket::{Bucket, FILE_BYTES_MAX};
 use super::manifest::{FORMAT, File, Manifest};
+use vltava_log::files::Files as _;
+use vltava_log::files::disk::Disk;
 use vltava_objects::object_store::{Found, RetryPolicy, Store};
 use vltava_protocol::backoff::Backoff;
 use vltava_runtime::together::together;
@@ -49,7 +51,14 @@ impl Place {
     /// Opens a backup location: a bucket's URL, or a path. Only a writer changes anything there.
     pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
         if !text.contains("://") {
-            return Ok(Self::Directory(text.into(), Store::directory(text.into(), TIME_LIMIT)));
+            if is_writer {
+                // Earlier releases have left these folders open. They may not exist yet.
+                for folder in ["backups", "records"] {
+                    drop(Disk.make_private(&PathBuf::from(text).join(folder)));
+                }
+            }
+            let store = Store::private_directory(text.into(), TIME_LIMIT);
+            return Ok(Self::Directory(text.into(), store));
         }
         let store = Store::at_url(text, Arc::new(|name| std::env::var(name).ok()), TIME_LIMIT);
         Ok(Self::Bucket(Bucket::new(store.map_err(Exception::plain)?, is_writer)))
@@ -143,9 +152,18 @@ impl Place {
         }
     }
 
+    /// Stores the manifest of the backup `name`.
+    pub(super) async fn put_manifest(
+        &self,
+        name: &str,
+        manifest: &Manifest,
+    ) -> Result<(), Exception> {
+        self.put(&format!("backups/{name}.json"), &json(manifest)).await
+    }
+
     /// Stores a finished backup's manifest, and adds its name to the list of backups.
     pub(super) async fn add(&self, name: &str, manifest: &Manifest) -> Result<(), Exception> {
-        self.put(&format!("backups/{name}.json"), &json(manifest)).await?;
+        self.put_manifest(name, manifest).await?;
         let mut names = self.backups().await?;
         names.push(name.to_owned());
         self.put(LIST, &json(&names)).await
@@ -161,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn deleted_files_are_noticed() {
+    async fn files_are_private_and_deleted_ones_are_noticed() {
         let folder = tempfile::tempdir().expect("a folder");
         let place = Place::new(&folder.path().display().to_string(), true).expect("a directory");
         let files = ["records/a.log", "records/b.log"].map(|name| File {
@@ -171,6 +189,10 @@ mod tests {
         });
         for file in &files {
             place.put(&file.name, b"abc").await.expect("it is written");
+        }
+        for (name, mode) in [("records", 0o700), ("records/a.log", 0o600)] {
+            let metadata = std::fs::metadata(folder.path().join(name)).expect("it is there");
+            assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o777, mode);
         }
         assert_eq!(place.lacks(&files).await, Ok(false));
         std::fs::remove_file(folder.path().join("records/b.log")).expect("it is there");

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::acls::{check as check_acls, restored as restored_acl};
 use super::limits::{self, Changes, Limits, is_guard};
 use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
@@ -19,7 +20,6 @@ use vltava_client::offsets::{self, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_log::encryption::MasterKeys;
 use vltava_metadata::tables;
-use vltava_protocol::acl::Acl;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, NONE, TopicPartition};
 use vltava_protocol::wire::messages::create_topics::CreatableTopic;
@@ -46,6 +46,8 @@ pub(super) struct Wanted {
     pub(super) topics: Option<IncludeList>,
     /// The replication factor of every topic; none keeps that of the backup.
     pub(super) replication_factor: Option<i16>,
+    /// Whether the topics may return without the ACLs that have protected them.
+    pub(super) ignores_acls: bool,
     /// Whether retention stays as it was, even if it deletes restored records at once.
     pub(super) keeps_retention: bool,
     /// Whether masked topics are restored without a proof that the registry has their schemas.
@@ -59,7 +61,7 @@ pub(super) struct Wanted {
 /// Restores the selected topics of `manifest`, the offsets of their groups and, in a restore of
 /// everything, the ACLs and quotas. `tell` receives an output line for each topic and group.
 ///
-/// A failure of the ACLs, of a group's offsets or of the settings that a topic gets after its
+/// A failure of a group's offsets or of the settings that a topic gets after its
 /// records, such as its guards, does not stop the restore, but is reported at the end.
 pub(super) async fn restore(
     cluster: &mut Cluster,
@@ -72,10 +74,15 @@ pub(super) async fn restore(
     let is_whole = wanted.topics.is_none();
     // Restore nothing if fields that a topic hides from some readers would become visible.
     Box::pin(masks::check(cluster, place, manifest, &topics, wanted)).await?;
+    if !wanted.ignores_acls {
+        Box::pin(check_acls(cluster, manifest, &topics, is_whole)).await?;
+    }
     // Create the topics. Only the schema registry's topic may exist already, if it is empty.
     create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Create the ACLs before the records that they protect.
-    let acls_created = if is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
+    if is_whole && !wanted.ignores_acls {
+        create_acls(cluster, manifest).await.map_err(with_advice_to_delete)?;
+    }
 
     let mut new_offsets = BTreeMap::new();
     let mut failed_topics = 0;
@@ -108,8 +115,6 @@ pub(super) async fn restore(
         }
     }
 
-    // Only now report a failure of the ACLs, so that it has not kept the records from returning.
-    acls_created?;
     if is_whole {
         set_quotas(cluster, manifest).await?;
     }
@@ -384,17 +389,12 @@ async fn commit(
     }
 }
 
-fn restored_acl(saved: &manifest::Acl) -> Acl {
-    let codes = [saved.resource_type, saved.pattern_type, saved.operation, saved.permission];
-    Acl::new(codes, [&saved.resource_name, &saved.principal, &saved.host].map(String::clone))
-}
-
 async fn create_acls(cluster: &mut Cluster, manifest: &Manifest) -> Result<(), Exception> {
     for batch in manifest.acls.chunks(RIGHTS_MAX) {
         match cluster.call(&acls::create_request(batch.iter().map(restored_acl))).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
                 return Err(Exception::plain(
-                    "the backup has ACLs, and the cluster has no authorizer that uses them",
+                    "the backup has ACLs, and the cluster has no authorizer that uses them: add --without-acls",
                 ));
             }
             created => created?,

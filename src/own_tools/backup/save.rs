@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::copying::{PartitionBackup, masked_refusal};
+use super::earlier;
 use super::leaders::is_led;
 use super::limits;
 use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
@@ -29,7 +30,7 @@ use vltava_log::encryption::MasterKeys;
 use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_topic_of_nodes};
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 use vltava_tools::options::Exception;
@@ -47,6 +48,8 @@ pub(super) struct Order {
     keys: Option<MasterKeys>,
     /// Whether records may be saved without their masked fields.
     pub(super) allows_masked: bool,
+    /// Whether an encrypted topic may be saved without the master keys.
+    pub(super) allows_unencrypted: bool,
 }
 
 impl Order {
@@ -64,6 +67,7 @@ impl Order {
             is_chosen: topics != ".*",
             keys,
             allows_masked: false,
+            allows_unencrypted: false,
         })
     }
 }
@@ -73,11 +77,19 @@ pub(super) struct Saved {
     pub(super) manifest: Manifest,
     /// The number of topics that cannot be read. For these the backup keeps the records of the previous one.
     unreadable_topics: usize,
+    /// Why earlier backups still have unencrypted records of topics that are encrypted now.
+    unencrypted: Option<Exception>,
 }
 
 impl Saved {
     /// Fails if any topic could not be read for the backup.
     pub(super) fn check(&self) -> Result<(), Exception> {
+        if let Some(why) = &self.unencrypted {
+            return Err(Exception::plain(format!(
+                "the backup is made, but earlier ones cannot be encrypted: {}",
+                why.message
+            )));
+        }
         match self.unreadable_topics {
             0 => Ok(()),
             count => Err(Exception::plain(format!(
@@ -130,7 +142,7 @@ fn is_unreadable(thrown: &Exception) -> bool {
         ErrorCode::ReplicaNotAvailable,
         ErrorCode::KafkaStorageError,
         ErrorCode::CorruptMessage,
-        // The records come with masked fields.
+        // The records come with masked fields, or would lose their encryption.
         ErrorCode::PolicyViolation,
     ];
     codes.into_iter().any(|code| thrown.class == exception_class(code))
@@ -255,6 +267,7 @@ impl Saver<'_> {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
         }
 
+        let unencrypted = Box::pin(self.encrypt_earlier_backups(&mut topics)).await.err();
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
         // The manifest lists the schemas that define the masks of these topics. Read them after the
         // records, so that the schema of every saved record is among them.
@@ -274,7 +287,31 @@ impl Saver<'_> {
             quotas: quotas(self.cluster).await?,
         };
         self.place.add(&order.name, &manifest).await?;
-        Ok(Saved { manifest, unreadable_topics: self.unreadable_topics })
+        Ok(Saved { manifest, unreadable_topics: self.unreadable_topics, unencrypted })
+    }
+
+    /// Encrypts what earlier backups have of those `topics` that were just saved encrypted, and
+    /// marks them, so that the next backup need not look again.
+    async fn encrypt_earlier_backups(&self, topics: &mut [Topic]) -> Result<(), Exception> {
+        let Some(keys) = &self.order.keys else { return Ok(()) };
+        let is_encrypted = |topic: &Topic| {
+            topic.master_key().is_some() && topic.files().all(|file| file.key.is_some())
+        };
+        let was_all_encrypted = |topic: &Topic| {
+            self.previous.topic(&topic.name, &topic.id).is_some_and(|old| old.is_all_encrypted)
+        };
+
+        let due: Vec<&Topic> = topics
+            .iter()
+            .filter(|topic| is_encrypted(topic) && !was_all_encrypted(topic))
+            .collect();
+        if !due.is_empty() {
+            earlier::encrypt(self.place, &due, keys).await?;
+        }
+        for topic in topics {
+            topic.is_all_encrypted = is_encrypted(topic);
+        }
+        Ok(())
     }
 
     /// Saves a topic. If it cannot be read, returns the topic as the previous backup has it. Returns
@@ -327,7 +364,12 @@ impl Saver<'_> {
                 (self.tell)(format!("{name} cannot be read: {}", error.message));
                 let old = self.previous.topic(name, &topic.topic_id.to_string());
                 let Some(old) = old else { return Ok(None) };
-                old.clone()
+                // The old records must not return without a key or a mask that is newer.
+                let mut old = old.clone();
+                if let Ok(present) = describe_topic(self.cluster, name, topic).await {
+                    old.protect_like(&present);
+                }
+                old
             }
             (Err(error), _) => return Err(error),
         };
@@ -350,7 +392,7 @@ impl Saver<'_> {
         // The files are encrypted only if the topic is, and the user has given the master keys.
         let master_key = self.order.keys.as_ref().zip(key_name.as_deref());
         if key_name.is_some() && master_key.is_none() {
-            self.check_backups_are_unencrypted(&saved)?;
+            self.check_may_save_unencrypted(&saved)?;
         }
         if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
             (self.tell)(format!("{name} was recreated: only earlier backups have its old records"));
@@ -407,10 +449,16 @@ impl Saver<'_> {
         Ok(saved)
     }
 
-    /// Fails if the previous backup has encrypted files of `topic`. A backup without the master keys
-    /// would replace them with unencrypted ones.
-    fn check_backups_are_unencrypted(&self, topic: &Topic) -> Result<(), Exception> {
+    /// Fails unless the user has allowed to save the encrypted `topic` unencrypted. Fails in any
+    /// case if the previous backup has encrypted files of it.
+    fn check_may_save_unencrypted(&self, topic: &Topic) -> Result<(), Exception> {
         let name = &topic.name;
+        if !self.order.allows_unencrypted {
+            let why = format!(
+                "{name} is encrypted, and its backup would not be: give --encryption-keys, or add --allow-unencrypted"
+            );
+            return Err(ClientError::Api(ApiError::new(ErrorCode::PolicyViolation, why)).into());
+        }
         let mut files = self.previous.topic(name, &topic.id).into_iter().flat_map(Topic::files);
         if files.any(|file| file.key.is_some()) {
             return Err(Exception::plain(format!(

@@ -19,7 +19,7 @@ use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster, produce};
 use vltava_protocol::extensions::header;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
-use vltava_protocol::wire::records::{BatchBuilder, checksum};
+use vltava_protocol::wire::records::BatchBuilder;
 use vltava_tools::options::Exception;
 
 /// The uncompressed size at which a batch is finished, in bytes.
@@ -184,9 +184,7 @@ pub(super) async fn load(place: &Place, file: &File, wanted: &Wanted) -> Result<
         .get(&file.name)
         .await?
         .ok_or_else(|| Exception::plain(format!("{} is missing", file.name)))?;
-    if bytes.len() as u64 != file.bytes || checksum(&bytes) != file.crc {
-        return Err(Exception::plain(format!("{} is damaged: its checksum is wrong", file.name)));
-    }
+    file.check(&bytes)?;
     Ok(encrypted::decrypt(file, bytes, wanted.keys.as_ref())?.into())
 }
 

@@ -41,9 +41,15 @@ pub const BACKUP: Program = Program::new(
             opt(
                 "--encryption-keys FILE",
                 "The brokers' file of master keys. With this option, the records of an encrypted \
-                 topic are saved encrypted with the topic's key. Without it, they are saved \
-                 unencrypted.",
+                 topic are saved encrypted with the topic's key. Without it, such a topic is not \
+                 saved.",
             ),
+            opt(
+                "--allow-unencrypted",
+                "Save encrypted topics without --encryption-keys. Their records are then \
+                 unencrypted in the backup.",
+            )
+            .newer(),
             opt(
                 "--vault-config FILE",
                 "A file with the vault.* settings, for master keys that Vault has wrapped. \
@@ -128,6 +134,12 @@ pub const RESTORE: Program = Program::new(
                 "--trust-schemas",
                 "Restore topics with masked fields even if the cluster's schema registry may lack \
                  their schemas or tags. The fields may then be visible to everybody.",
+            )
+            .newer(),
+            opt(
+                "--without-acls",
+                "Restore no ACLs, and restore topics even if the cluster lacks the ACLs that have \
+                 protected them. Their records may then be visible to everybody.",
             )
             .newer(),
         ],
