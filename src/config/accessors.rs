@@ -386,6 +386,7 @@ accessors! {
     pub diskless_sweep_adopted_runs: list = "diskless.sweep.adopted.runs";
     pub diskless_sweep_interval_ms: i64 = "diskless.sweep.interval.ms";
     pub diskless_upload_timeout_ms: i32 = "diskless.upload.timeout.ms";
+    pub object_store_adopted_claims: list = "object.store.adopted.claims";
     pub encryption_keys_location: text = "encryption.keys.location";
     pub vault_refresh_interval_ms: i32 = "vault.refresh.interval.ms";
     pub log_encryption_key: text = "log.encryption.key";

@@ -150,7 +150,9 @@ impl NodeParts {
         let context =
             wiring::context::build(&config, stored, &controller, &clock, &routes, policy?);
         let mut all_threads = io_threads::Threads::new(threads);
-        let storage = Storage { logs: &logs, directory_ids, remote, tables };
+        let incarnation_id = Uuid::random();
+        let claimant = wiring::ownership::Claimant { incarnation_id, files };
+        let storage = Storage { logs: &logs, directory_ids, remote, tables, claimant };
         let features =
             Features::prepare(&context, controller, storage, http, &routes, &mut all_threads)?;
 
@@ -168,7 +170,7 @@ impl NodeParts {
             clock,
             routes,
             cluster_id,
-            incarnation_id: Uuid::random(),
+            incarnation_id,
             logs,
             current: context.config.clone(),
             image: context.image.clone(),

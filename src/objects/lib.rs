@@ -10,6 +10,9 @@
 // Objects by their keys: in S3, Azure or Google Cloud Storage, in a directory, or in memory.
 pub mod object_store;
 
+// Which of several clusters with one id owns the objects in a store.
+pub mod ownership;
+
 // Remote segments in a store, and their cache.
 pub mod archive;
 

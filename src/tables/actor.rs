@@ -19,6 +19,7 @@ use vltava_metadata::{Image, tables};
 use vltava_network::http::Workers;
 use vltava_network::transport::Admission;
 use vltava_objects::lake::Lake;
+use vltava_objects::ownership::Ownership;
 use vltava_protocol::tables::CLIENT_ID;
 use vltava_protocol::types::TopicId;
 use vltava_replicas::coordinator_runtime::peers::Peers;
@@ -36,6 +37,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The parts that all writers of a broker use.
 pub(crate) struct Shared {
     pub(crate) catalog: Catalog<Arc<Context>>,
+    /// Whether the tables belong to this cluster, and not to one whose disks it has a copy of.
+    pub(crate) ownership: Arc<Ownership>,
     /// Connections to the brokers that lead the partitions.
     pub(crate) peers: Peers,
     /// A permit for each writer that may be in its turn: see [`TURNS_MAX`].
@@ -51,7 +54,12 @@ impl Shared {
     }
 
     /// The parts for the writers of the broker with this `context`.
-    fn new(context: &Arc<Context>, lake: Lake, remote: Option<Arc<Remote>>) -> Self {
+    fn new(
+        context: &Arc<Context>,
+        lake: Lake,
+        remote: Option<Arc<Remote>>,
+        ownership: Arc<Ownership>,
+    ) -> Self {
         let connections = Arc::new(Pool::new(Settings {
             client_id: CLIENT_ID.to_owned(),
             connect_timeout_ms: 2_000,
@@ -63,6 +71,7 @@ impl Shared {
         let buffers = context.config.load().iceberg_buffer_bytes() / BUFFER_BYTES;
         Self {
             catalog: Catalog { entries: context.clone(), lake, remote },
+            ownership,
             peers: Peers {
                 config: context.config.clone(),
                 image: context.image.clone(),
@@ -119,10 +128,14 @@ pub async fn run(
     mut admission: watch::Receiver<Admission>,
     lake: Lake,
     remote: Option<Arc<Remote>>,
+    ownership: Arc<Ownership>,
 ) {
+    let mut other_tasks = JoinSet::new();
+    other_tasks.spawn_local(ownership.clone().keep(lake.store.clone(), String::new()));
+
     // Until the broker serves, the metadata may be old, and name tables that were turned off since.
     let _ = admission.wait_for(|state| *state == Admission::Serve).await;
-    let shared = Rc::new(Shared::new(&context, lake, remote));
+    let shared = Rc::new(Shared::new(&context, lake, remote, ownership));
 
     let mut metadata_changes = context.shown.subscribe();
     let mut previous_image = Arc::<Image>::default();
@@ -130,7 +143,6 @@ pub async fn run(
     let mut writers: BTreeMap<TopicId, Running> = BTreeMap::new();
     // The replicas that this broker led in the last image, by topic.
     let mut led_before: Vec<(TopicId, Vec<Arc<Replica>>)> = Vec::new();
-    let mut other_tasks = JoinSet::new();
     // This task looks after the tables without a writer: turned off, or of a deleted topic.
     other_tasks.spawn_local(idle::run(shared.clone()));
 

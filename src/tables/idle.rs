@@ -59,7 +59,7 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             .map(|broker| broker.id)
             .filter(|&id| TABLES.is_on_broker(&image, id) && LAST_VALUES.is_on_broker(&image, id))
             .min();
-        if responsible_broker != Some(context.node_id) {
+        if responsible_broker != Some(context.node_id) || !shared.ownership.is_owner() {
             continue;
         }
         for (table, _) in tables::entries(&image).filter(|(name, _)| is_idle(name)) {

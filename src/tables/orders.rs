@@ -54,6 +54,7 @@ impl Job {
     async fn step(&mut self, shared: &Shared, name: &str, order: &Order) -> Result<Option<String>> {
         // Take the last step's erasure out, so that any other order, or an error, drops it.
         let unfinished = self.unfinished_erasure.take();
+        shared.ownership.confirm().await?;
         let open = Table::open(&shared.catalog, name);
         let executes = order.executes;
         let (columns, values, containing) = match &order.task {

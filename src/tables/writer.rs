@@ -184,6 +184,7 @@ impl Writer {
     /// If some partitions cannot be read, the others are written before the turn fails.
     async fn turn(&mut self, shared: &Shared) -> Result<()> {
         self.has_unread_records = false;
+        shared.ownership.confirm().await?;
         // Only a limited number of writers may be in their turns at a time.
         let _turn = shared.turns.acquire().await?;
         let context = shared.context();

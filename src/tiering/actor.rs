@@ -23,7 +23,7 @@ use crate::progress::Failing;
 use crate::{Tiering, chance, duration};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::problems::Severity;
-use vltava_protocol::types::{LeaderEpoch, Millis, TopicIdPartition};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::supervision::{DeathWatch, Stop};
 
@@ -50,6 +50,8 @@ struct Role {
     is_tiered: bool,
     /// Whether the log has been compared with its remote segments. A log forgets that when it is reopened.
     is_compared: bool,
+    /// The log start offset, if this node leads. The store must soon learn of deleted records.
+    log_start: Option<Offset>,
 }
 
 /// The actor that uploads and deletes remote segments.
@@ -443,9 +445,15 @@ impl Uploader {
             )
         });
 
-        for (kind, problem) in
-            [("copying", lagging), ("deleting", deleting), ("following", following)]
-        {
+        let conflict = self.tiering.node.ownership.conflict();
+        let owner = conflict.map(|why| format!("nothing is deleted in remote storage: {why}"));
+
+        for (kind, problem) in [
+            ("copying", lagging),
+            ("deleting", deleting),
+            ("following", following),
+            ("owner", owner),
+        ] {
             if let Some(text) = &problem
                 && self.may_warn(kind)
             {
@@ -466,9 +474,10 @@ fn role_of(replica: &Replica) -> Option<Role> {
         return None;
     }
 
-    let is_compared =
-        replica.open_view().is_some_and(|view| view.highest_remote_offset().is_some());
-    Some(Role { leads, is_tiered, is_compared })
+    let view = replica.open_view();
+    let is_compared = view.as_ref().is_some_and(|view| view.highest_remote_offset().is_some());
+    let log_start = leads.and(view).map(|view| view.log_start_offset());
+    Some(Role { leads, is_tiered, is_compared, log_start })
 }
 
 impl Actor for Uploader {
@@ -478,6 +487,11 @@ impl Actor for Uploader {
         self.tiering.progress_table.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
 
+        let tiering = self.tiering.clone();
+        ctx.spawn(wrap_future::<_, Self>(async move {
+            // It fails only when the node stops.
+            drop(tiering.tier().storage.keep_claim(tiering.node.ownership.clone()).await);
+        }));
         let tiering = self.tiering.clone();
         ctx.spawn(wrap_future::<_, Self>(async move { tiering.keep_sweeping().await }));
         let tiering = self.tiering.clone();

@@ -77,6 +77,10 @@ impl Tiering {
         if waits_for_store != Some(false) {
             return Ok(false);
         }
+        // A restore from the bucket could not tell the segments of a copy from the original's.
+        if self.node.ownership.is_contested() {
+            return Ok(false);
+        }
         let Some(compared) = self.compare(replica).await.map_err(Failure::Passing)? else {
             return Ok(false);
         };

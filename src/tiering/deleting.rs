@@ -59,6 +59,7 @@ impl Tiering {
         }
 
         for chunk in doomed.chunks(AT_ONCE) {
+            self.node.ownership.confirm().await?;
             let keys: Vec<_> = chunk.iter().map(|copy| copies.key(copy)).collect();
             let results = self.tier().storage.delete(&keys).await;
             let deleted: Vec<_> = chunk

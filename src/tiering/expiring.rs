@@ -42,16 +42,53 @@ impl Tiering {
 
         // Confirm the leadership first: a former leader may have outdated settings.
         let has_work = !plan.doomed.is_empty() || plan.log_start > leader.log_start;
+        let mut deleted = Ok(());
         if has_work && replica.still_leads().await {
             // The log start moves first, so that no reader is sent to a deleted segment.
             if !move_log_start(replica, plan.log_start, leader.epoch).await? {
                 return Ok(());
             }
-            self.delete(&copies, &plan.doomed).await?;
+            deleted = self.delete(&copies, &plan.doomed).await;
         }
 
+        if !self.node.ownership.is_owner() {
+            return deleted;
+        }
+        deleted.and(self.note_log_start(replica).await)?;
         self.sweep(replica, leader.copied).await;
         self.rekey(replica).await
+    }
+
+    /// Notes the log start in the store, if a remote segment has records before it. A restore from
+    /// the bucket would otherwise bring them back.
+    async fn note_log_start(&self, replica: &Replica) -> Result<(), String> {
+        let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
+        else {
+            return Ok(());
+        };
+        let log_start = view.log_start_offset();
+        // Segments may overlap, and any of them may be deleted first. So each one gets the note.
+        let mut keys = Vec::new();
+        for copy in copies.iter().filter(|copy| copy.state != RemoteSegmentState::Started) {
+            if copy.start_offset < log_start {
+                keys.push((copy.end_offset, copies.key(copy)));
+            }
+        }
+        // Of those that are deleted as a whole and only wait for their removal, the last will do.
+        let last_end = keys.iter().map(|(end, _)| *end).max().unwrap_or(0);
+        keys.retain(|(end, _)| *end >= log_start.min(last_end));
+
+        let note = (log_start, keys.iter().map(|(_, key)| key.id).collect::<Vec<_>>());
+        let is_noted = self.progress_table.change(&replica.id, |progress| progress.noted == note);
+        if is_noted != Some(false) {
+            return Ok(());
+        }
+        for (_, key) in &keys {
+            let noted = self.tier().storage.note_log_start(key, log_start).await;
+            noted.map_err(|error| error.to_string())?;
+        }
+        self.progress_table.change(&replica.id, |progress| progress.noted = note);
+        Ok(())
     }
 
     /// Takes out of `plan` the uploads that are recorded as unfinished, but may be complete.

@@ -33,6 +33,7 @@
 //! * A remote segment is deleted for a missing topic only when this broker has replayed the topic's removal, or another
 //!   has marked the segment. Metadata that merely lacks the topic may come from an old disk snapshot.
 //! * No object is deleted that this cluster has not recorded as its own: an old snapshot of the disks knows too little.
+//! * Only the cluster that owns the objects deletes or replaces one: a copy of its disks lists the same objects.
 //! * No record is written that would stop a Kafka broker from reading `__remote_log_metadata`.
 //! * Every wait for the object store or the metadata topic has a timeout. Failures are retried forever, with backoff.
 //!
@@ -73,6 +74,7 @@ use vltava_config::MetadataSettings;
 use vltava_log::files::Files;
 use vltava_metadata::Image;
 use vltava_metrics::Page;
+use vltava_objects::ownership::Ownership;
 use vltava_protocol::types::{Millis, NodeId, TopicIdPartition};
 use vltava_replicas::coordinator_runtime::peers::Peers;
 use vltava_replicas::partition::table::PartitionTable;
@@ -96,6 +98,8 @@ pub struct Dependencies {
     pub snapshots: (Arc<dyn Files>, PathBuf),
     /// The local files in which the broker records facts about its object store.
     pub notes: Arc<Notes>,
+    /// Whether the objects belong to this cluster, and not to one whose disks it has a copy of.
+    pub ownership: Arc<Ownership>,
     /// Connections for reading `__remote_log_metadata`, on which each fetch waits for records.
     pub readers: Peers,
     /// Connections for writing to `__remote_log_metadata`.

@@ -71,6 +71,8 @@ pub(super) struct Progress {
     pub(super) planning_ms: Millis,
     /// The size in percent of `retention.bytes`, and the local size in percent of `local.retention.bytes`.
     pub(super) percents: [u64; 2],
+    /// The log start that was last noted in the store, and the remote segments that have the note.
+    pub(super) noted: (Offset, Vec<Uuid>),
     /// When the store is next searched for this partition's orphaned objects.
     pub(super) sweep_at: Option<Millis>,
 }

@@ -87,6 +87,11 @@ impl Tiering {
         );
         report.stamp = next_stamp?;
 
+        // The report of a copy would replace that of the original. And without it, no broker of the
+        // copy deletes a shared object.
+        if is_guarded() {
+            self.node.ownership.confirm().await?;
+        }
         let path = self.report_path(node);
         let written = self.tier().storage.put_shared(&path, report.encode().into()).await;
         written.map_err(|error| error.to_string())

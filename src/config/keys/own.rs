@@ -167,6 +167,9 @@ pub static OWN: &[Key] = keys! {
         "A metric with more series than this is left out of scrapes, such as one for each partition or group. -1: no limit.";
     "mirror.aws.hosts": List = "", List, Low, ReadOnly,
         "The brokers of Amazon MSK at which links may log in with this node's identity. An entry may begin with *.";
+    "object.store.adopted.claims": List = "", List, Low, ClusterWide,
+        "Lets a cluster that runs on a copy of its disks take over the objects of the original, which must be gone for \
+         good. The cluster's status names the value.";
     "opa.authorizer.allow.on.error": Boolean = "false", Any, Medium, ReadOnly,
         "Whether a request is allowed if Open Policy Agent cannot be reached and no answer is cached.";
     "opa.authorizer.cache.expire.after.seconds": Int = "3600", AtLeast(0), Medium, ReadOnly,

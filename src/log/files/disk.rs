@@ -253,6 +253,11 @@ impl Files for Disk {
         Ok(Millis::try_from(since.as_millis()).unwrap_or(Millis::MAX))
     }
 
+    fn created(&self, path: &Path) -> Option<Millis> {
+        let since = fs::metadata(path).ok()?.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        Millis::try_from(since.as_millis()).ok()
+    }
+
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
         let since = std::time::Duration::from_millis(u64::try_from(time).unwrap_or(0));
         fs::OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since)

@@ -156,6 +156,12 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The time of a file's last change.
     fn modified(&self, path: &Path) -> io::Result<Millis>;
 
+    /// The time at which a file or directory was created, which a copy of it does not inherit. None
+    /// if the file system does not tell.
+    fn created(&self, _path: &Path) -> Option<Millis> {
+        None
+    }
+
     /// Sets the time of a file's last change: the result of a compaction is as old as its source.
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()>;
 

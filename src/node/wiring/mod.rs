@@ -18,6 +18,7 @@ pub(crate) mod master_keys;
 pub(crate) mod metrics;
 pub(crate) mod mirrors;
 mod notes;
+pub(crate) mod ownership;
 pub(crate) mod publisher;
 pub(crate) mod quorum;
 pub(crate) mod registry;
@@ -82,6 +83,8 @@ pub(crate) struct Storage<'a> {
     pub(crate) remote: Option<tiering::Opened>,
     /// The store and the catalog of Iceberg tables, if they are enabled.
     pub(crate) tables: Option<tables::Destination>,
+    /// This process, as it claims the objects in those stores.
+    pub(crate) claimant: ownership::Claimant,
 }
 
 impl Features {
@@ -95,7 +98,7 @@ impl Features {
         routes: &Routes,
         threads: &mut Threads,
     ) -> Result<Self, Error> {
-        let Storage { logs, directory_ids, remote, tables } = storage;
+        let Storage { logs, directory_ids, remote, tables, claimant } = storage;
         let Http { agent, console, registry } = http;
         let config = &context.config.load_full();
 
@@ -115,13 +118,17 @@ impl Features {
             registry: registry::Gateway::prepare(config, registry?)?,
             replicas: replicas::Parts::new(threads.writers(config, logs)),
             quorum: quorum::Parts { host: threads.quorum(config, logs), traffic: Arc::default() },
-            tiering: remote
-                .and_then(|opened| opened.into_parts(context, routes, threads.start("tiering"))),
+            tiering: remote.and_then(|opened| {
+                opened.into_parts(context, routes, &claimant, threads.start("tiering"))
+            }),
             tables: tables.map(|destination| {
                 // The request handlers must reach the Iceberg tables at the same place as their
                 // writers.
                 context.tables.lake.get_or_init(|| destination.lake.clone());
-                tables::Parts { destination, thread: threads.start_yielding("tables") }
+                let ownership = claimant.ownership(context, "iceberg-owner", |config| {
+                    config.iceberg_commit_interval_ms().into()
+                });
+                tables::Parts { destination, ownership, thread: threads.start_yielding("tables") }
             }),
         })
     }

@@ -9,6 +9,7 @@ use crate::parts::NodeParts;
 use vltava_config::Config;
 use vltava_objects::lake::Lake;
 use vltava_objects::object_store::Store;
+use vltava_objects::ownership::Ownership;
 use vltava_protocol::error::Error;
 use vltava_protocol::tables::identifier;
 use vltava_runtime::supervision::{Child, Handle, Task};
@@ -28,6 +29,7 @@ pub(crate) struct Destination {
 #[derive(Clone)]
 pub(super) struct Parts {
     pub(super) destination: Destination,
+    pub(super) ownership: Arc<Ownership>,
     /// The thread on which the writers run.
     pub(super) thread: ArbiterHandle,
 }
@@ -59,14 +61,20 @@ impl Destination {
 }
 
 pub(crate) fn actor(parts: &Arc<NodeParts>, name: &str) -> Child {
-    let Parts { destination, thread } =
+    let Parts { destination, ownership, thread } =
         parts.features.tables.clone().expect("the tree has this child only with iceberg.location");
     let context = parts.context.clone();
     let admission = parts.admission.subscribe();
     Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| {
         let Destination { lake, remote } = destination.clone();
         Task::new(
-            vltava_tables::actor::run(context.clone(), admission.clone(), lake, remote),
+            vltava_tables::actor::run(
+                context.clone(),
+                admission.clone(),
+                lake,
+                remote,
+                ownership.clone(),
+            ),
             watch,
         )
     })

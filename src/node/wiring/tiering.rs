@@ -8,6 +8,7 @@ use actix::{Actor, Handler};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 
+use super::ownership::Claimant;
 use crate::connections::{Routes, to_brokers};
 use crate::parts::NodeParts;
 use vltava_config::{Config, MetadataSettings};
@@ -102,6 +103,7 @@ impl Opened {
         self,
         context: &Context,
         routes: &Routes,
+        claimant: &Claimant,
         thread: ArbiterHandle,
     ) -> Option<Parts> {
         let peers = || to_brokers(&context.config, &context.image, routes);
@@ -115,6 +117,11 @@ impl Opened {
             image: context.image.clone(),
             snapshots: (self.files, context.config.load().log_dirs().first()?.clone()),
             notes: self.notes,
+            ownership: claimant.ownership(context, "remote-storage-owner", |config| {
+                config
+                    .remote_log_manager_task_interval_ms()
+                    .min(config.diskless_sweep_interval_ms())
+            }),
             readers: peers(),
             writers: peers(),
             forwarders: peers(),

@@ -14,6 +14,8 @@ use vltava_protocol::wire::varint::write_varlong;
 
 pub(super) const LOG: &str = ".log";
 pub(super) const INDEXES: &str = ".indexes";
+/// The note of the log start, which a segment has only if records of it are deleted.
+pub(super) const LOG_START: &str = ".log-start";
 pub(super) const MANIFEST: &str = ".rsm-manifest";
 /// The object key suffixes in Kafka's layout: those of the indexes in their order, then that of the log.
 const FILES: [&str; 6] =

@@ -1,10 +1,13 @@
-//! Finds the remote segments that a store has, and deletes them.
+//! Finds the remote segments that a store has, and deletes them or their first records.
 
 use std::collections::BTreeMap;
 
-use super::layout::{Layout, index_suffix, parse_partition, split_file, split_id};
-use super::{Archive, Error, IndexKind, Listed, SegmentKey, Shared};
-use vltava_protocol::types::{PartitionId, TopicId};
+use super::layout::{LOG_START, Layout, index_suffix, parse_partition, split_file, split_id};
+use super::{Archive, Error, IndexKind, Listed, SegmentKey, Shared, damaged};
+use vltava_protocol::types::{Offset, PartitionId, TopicId};
+
+/// The largest note of a log start that is read.
+const LOG_START_BYTES_MAX: usize = 64;
 
 impl Archive {
     /// Deletes remote segments, and returns the outcome for each. One that is not there counts as deleted.
@@ -19,6 +22,26 @@ impl Archive {
         let owned = keys.to_vec();
         let outcomes = self.0.worker.run(async move { Ok(shared.delete(&owned).await) }).await;
         outcomes.unwrap_or_else(|error| vec![Err(error); keys.len()])
+    }
+
+    /// Notes beside a remote segment that the records before `log_start` are deleted, so that a
+    /// restore leaves them out. The note is deleted with the segment.
+    pub async fn note_log_start(&self, key: &SegmentKey, log_start: Offset) -> Result<(), Error> {
+        let store = self.0.store.clone();
+        let object = self.0.settings.layout.stem(key)? + LOG_START;
+        let text = format!("{log_start}\n");
+        let done = self.0.worker.run(async move { store.put(&object, text.into()).await }).await;
+        done.map_err(|error| error.about(&self.0.settings.layout.name(key)))
+    }
+
+    /// Reads what [`Archive::note_log_start`] has written.
+    pub async fn noted_log_start(&self, key: &SegmentKey) -> Result<Offset, Error> {
+        let store = self.0.store.clone();
+        let object = self.0.settings.layout.stem(key)? + LOG_START;
+        let reading = async move { store.get(&object, LOG_START_BYTES_MAX).await };
+        let bytes = self.0.worker.run(reading).await?;
+        let log_start = String::from_utf8_lossy(&bytes).trim().parse();
+        log_start.map_err(|_| damaged("its note of the log start cannot be read"))
     }
 
     /// The remote segments of a partition, complete or not, in the order of their first offsets.
@@ -66,7 +89,8 @@ impl Shared {
             .iter()
             .map(|key| {
                 let stem = layout.stem(key)?;
-                Ok(layout.endings().iter().map(|ending| format!("{stem}{ending}")).collect())
+                let endings = layout.endings().iter().chain([&LOG_START]);
+                Ok(endings.map(|ending| format!("{stem}{ending}")).collect())
             })
             .collect();
         let all_objects = objects_by_segment.iter().flatten().flatten().cloned().collect();
@@ -119,13 +143,24 @@ impl Shared {
                     id,
                     custom_metadata: None,
                 };
-                (Listed { key, is_complete: false, modified: object.modified, stored_bytes: 0 }, 0)
+                let modified = object.modified;
+                (
+                    Listed {
+                        key,
+                        is_complete: false,
+                        has_log_start: false,
+                        modified,
+                        stored_bytes: 0,
+                    },
+                    0,
+                )
             });
 
             if needed.contains(&&ending) {
                 *needed_found += 1;
             }
             segment.is_complete = *needed_found == needed.len();
+            segment.has_log_start |= ending == LOG_START;
             segment.modified = segment.modified.max(object.modified);
             segment.stored_bytes = segment.stored_bytes.saturating_add(object.size);
         }

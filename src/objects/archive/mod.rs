@@ -40,6 +40,7 @@ use tokio::time::Instant;
 
 pub use crate::object_store::Error;
 use crate::object_store::Store;
+use crate::ownership::Ownership;
 use cache::Cache;
 pub use layout::{masters_in, with_masters};
 use sealing::KeyRing;
@@ -136,6 +137,8 @@ pub struct Listed {
     pub key: SegmentKey,
     /// Whether the store has all objects of the remote segment.
     pub is_complete: bool,
+    /// Whether the segment has a note of the log start: see [`Archive::note_log_start`].
+    pub has_log_start: bool,
     /// The modification time of the remote segment's newest object, by the store's clock.
     pub modified: Millis,
     /// The total size of the remote segment's objects, in bytes.
@@ -223,6 +226,17 @@ impl Archive {
             worker,
             uploads_free_at: Mutex::default(),
         })))
+    }
+
+    /// Follows and renews the claim on the objects under the prefix. Ends only with the thread for
+    /// transfers.
+    pub async fn keep_claim(&self, ownership: Arc<Ownership>) -> Result<(), Error> {
+        let keeping = ownership.keep(self.0.store.clone(), self.0.settings.layout.prefix().into());
+        let task = async move {
+            keeping.await;
+            Ok(())
+        };
+        self.0.worker.run(task).await
     }
 
     /// Sets the master keys, which the remote segments of encrypted topics need.

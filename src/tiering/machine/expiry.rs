@@ -320,6 +320,7 @@ mod tests {
     fn only_old_unknown_remains_are_swept() {
         let known = copies([copy(1, 0..10, 3)]);
         let listed = |name, is_complete, modified| Listed {
+            has_log_start: false,
             key: known.key(&copy(name, 0..10, 3)),
             is_complete,
             modified,

@@ -155,7 +155,13 @@ async fn a_failed_upload_leaves_nothing_and_a_segment_without_a_manifest_is_inco
     for name in [".log", ".indexes", "-and-more"] {
         rig.memory.set_object(&format!("{STEM}{name}"), Some("ab".into()));
     }
-    let listed = Listed { key: key(), is_complete: false, modified: 5, stored_bytes: 4 };
+    let listed = Listed {
+        key: key(),
+        is_complete: false,
+        has_log_start: false,
+        modified: 5,
+        stored_bytes: 4,
+    };
     assert_eq!(rig.archive.list("my-orders", Uuid::ONE, 2).await, Ok(vec![listed]));
 }
 

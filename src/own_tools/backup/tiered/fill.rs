@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::failed;
 use super::plan::{Part, missing};
 use super::proof::scan;
-use super::survey::{Survey, batches, is_damage, name};
+use super::survey::{Survey, batches, is_damage, name, without_deleted};
 use crate::command::Failure;
 use vltava_log::encryption::MasterKeys;
 use vltava_log::files::Files as _;
@@ -158,7 +158,7 @@ impl<'a> Target<'a> {
         let new_dir = work_dir.join(names::partition(self.at));
         let now = Clock::System.now();
         let log = self.open(&new_dir, plan.start, now)?;
-        let mut writer = Writer { log, next: plan.start, batches: 0, now };
+        let mut writer = Writer { log, start: plan.start, next: plan.start, batches: 0, now };
         let mut is_whole = !has_damage;
         // Note the end now: the loop may exclude the last segment, whose offsets are then missing.
         let end = plan.ends.iter().copied().max().unwrap_or(0);
@@ -193,7 +193,10 @@ impl<'a> Target<'a> {
             is_whole = false;
         }
         if writer.log.size() == 0 {
-            tell("stays empty: it has no intact remote segment".to_owned());
+            tell(
+                "stays empty: no intact remote segment has a record that was not deleted"
+                    .to_owned(),
+            );
             return Ok(is_whole);
         }
 
@@ -220,6 +223,8 @@ struct Unread {
 /// Appends batches to the new log.
 struct Writer {
     log: Log,
+    /// The first offset to restore.
+    start: Offset,
     /// The next offset to restore.
     next: Offset,
     /// The number of batches in the log.
@@ -279,7 +284,7 @@ impl Writer {
     /// Copies the batches of `bytes` that belong to `part` into `selected`, and advances `unread` and
     /// the next offset to restore. `bytes` has just been read at `unread`, and checked.
     ///
-    /// Fails at a batch that straddles the next offset, since a batch cannot be restored in part.
+    /// Fails at a batch that straddles the next offset, unless that is the log start.
     fn select_batches(
         &mut self,
         bytes: &[u8],
@@ -292,7 +297,7 @@ impl Writer {
             let first = batch.header().base_offset;
             let last = batch.header().last_offset();
             let is_straddling = first < self.next && self.next <= last;
-            if is_straddling {
+            if is_straddling && self.next != self.start {
                 return Err(Error::Damaged(
                     "the offsets of its batches are out of order".to_owned(),
                 ));
@@ -300,10 +305,14 @@ impl Writer {
             let batch_end = last + 1;
             unread.offsets.start = batch_end;
 
-            let is_in_part = first >= self.next && last < part.offsets.end;
+            let is_in_part = last >= self.next && last < part.offsets.end;
             if is_in_part {
                 let start = selected.len();
-                selected.extend_from_slice(batch.bytes());
+                if is_straddling {
+                    selected.extend_from_slice(&without_deleted(&batch, self.start)?);
+                } else {
+                    selected.extend_from_slice(batch.bytes());
+                }
                 let mut copy = BatchMut::parse(&mut selected[start..])
                     .ok()
                     .flatten()

@@ -19,6 +19,8 @@ pub(super) struct Facts {
     pub(super) offsets: Range<Offset>,
     pub(super) epochs: Epochs,
     pub(super) bytes: u64,
+    /// The log start that is noted beside the segment, or 0. The records before it were deleted.
+    pub(super) log_start: Offset,
 }
 
 /// The offsets to take from one remote segment.
@@ -84,8 +86,12 @@ impl Plan {
     /// With `newest_bytes`, the plan takes only the newest remote segments that fit into that size.
     pub(super) fn new(copies: Vec<Facts>, newest_bytes: Option<u64>) -> Self {
         let history = history(&copies);
-        let ends = copies.iter().map(|copy| agreed_end(copy, &history)).collect();
-        let mut plan = Self { copies, ends, start: 0 };
+        let ends: Vec<_> = copies.iter().map(|copy| agreed_end(copy, &history)).collect();
+        // A deletion counts only as far as its segment belongs to the history: after an unclean
+        // election, other records may have the same offsets.
+        let usable = copies.iter().zip(&ends).filter(|(copy, end)| copy.offsets.start < **end);
+        let start = usable.map(|(copy, end)| copy.log_start.min(*end)).max().unwrap_or(0);
+        let mut plan = Self { copies, ends, start };
 
         // Move the start back from the newest part for as long as the size allows, but take at
         // least one part.
@@ -141,6 +147,7 @@ mod tests {
             offsets: offsets.clone(),
             epochs: epochs.to_vec(),
             bytes: 10,
+            log_start: 0,
         };
         let plan = Plan::new(copies.iter().map(facts).collect(), newest_bytes);
         plan.parts().into_iter().map(|part| (part.segment_index, part.offsets)).collect()

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::super::reading::{Reader, is_out_of_range, offset};
 use super::fill::restored_producer_id;
-use super::survey::{Survey, batches, is_damage};
+use super::survey::{Survey, batches, is_damage, without_deleted};
 use crate::command::Failure;
 use crate::takeover::check::segments;
 use vltava_client::Cluster;
@@ -63,10 +63,13 @@ async fn sample(archive: &Archive, survey: &Survey) -> Result<Option<BatchHeader
                 Err(error) if !is_damage(&error) => return Err(error.into()),
                 _ => break,
             };
-            let mut headers = split(&bytes).flatten().map(|batch| *batch.header());
-            if let Some(header) = headers.find(|header| part.offsets.contains(&header.base_offset))
-            {
-                return Ok(Some(header));
+            let mut all = split(&bytes).flatten();
+            if let Some(batch) = all.find(|it| part.offsets.contains(&it.header().last_offset())) {
+                if batch.header().base_offset >= survey.plan.start {
+                    return Ok(Some(*batch.header()));
+                }
+                let rest = without_deleted(&batch, survey.plan.start)?;
+                return Ok(split(&rest).flatten().next().map(|rest| *rest.header()));
             }
             position += bytes.len() as u64;
         }

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use super::plan::{Epochs, Facts, Plan};
 use vltava_log::checkpoint;
 use vltava_log::copy::check_batches;
-use vltava_objects::archive::{Archive, Error, IndexKind, SegmentKey};
+use vltava_objects::archive::{Archive, Error, IndexKind, Listed, SegmentKey};
 use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
-use vltava_protocol::wire::records::{BatchHeader, split};
+use vltava_protocol::wire::records::{Batch, BatchBuilder, BatchHeader, RecordsError, split};
 
 /// The bytes of one read, unless a batch is larger.
 const READ_BYTES: usize = 1 << 20;
+/// The most bytes to which a batch is decompressed.
+const DECOMPRESSED_MAX: usize = 1 << 30;
 /// The number of remote segments whose metadata is read concurrently.
 const AT_A_TIME: usize = 16;
 
@@ -78,7 +80,7 @@ impl Survey {
         for batch in complete.chunks(AT_A_TIME) {
             let mut tasks = Vec::new();
             for segment in batch {
-                tasks.push(tokio::spawn(read_facts(archive.clone(), segment.key.clone())));
+                tasks.push(tokio::spawn(read_facts(archive.clone(), segment.clone())));
             }
 
             for (segment, task) in batch.iter().zip(tasks) {
@@ -131,8 +133,10 @@ fn notes_on_partial_segments(keys: &[SegmentKey], plan: &Plan) -> Vec<String> {
     notes
 }
 
-/// Reads the offsets, the leader epochs and the size of a remote segment.
-async fn read_facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
+/// Reads the offsets, the leader epochs, the size and the log start of a remote segment.
+async fn read_facts(archive: Archive, segment: Listed) -> Result<Facts, Error> {
+    let key = segment.key;
+    let log_start = if segment.has_log_start { archive.noted_log_start(&key).await? } else { 0 };
     let text = archive.index(&key, IndexKind::LeaderEpochs).await?.unwrap_or_default();
     let entry = |words: &[&str]| Some((words.first()?.parse().ok()?, words.get(1)?.parse().ok()?));
     let epochs: Epochs = checkpoint::decode(&text, entry)
@@ -148,7 +152,8 @@ async fn read_facts(archive: Archive, key: SegmentKey) -> Result<Facts, Error> {
     let last = last
         .filter(|last| (key.start_offset..Offset::MAX / 2).contains(last))
         .ok_or_else(|| Error::Damaged("it has no valid last offset".to_owned()))?;
-    Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes: archive.size(&key).await? })
+    let bytes = archive.size(&key).await?;
+    Ok(Facts { offsets: key.start_offset..last + 1, epochs, bytes, log_start })
 }
 
 /// The last offset in the batches after the last entry of the index.
@@ -187,4 +192,23 @@ pub(super) async fn batches(
         0 => Err(Error::Damaged(format!("the batch at byte {position} is damaged"))),
         len => Ok(Some(bytes.slice(..len))),
     }
+}
+
+/// Returns `batch` without its records before the offset `start`, which lies inside it.
+pub(super) fn without_deleted(batch: &Batch<'_>, start: Offset) -> Result<Bytes, Error> {
+    let rebuild = || -> Result<Bytes, RecordsError> {
+        let header = batch.header();
+        let mut builder = BatchBuilder::like(header, header.codec()?.into())
+            .base_offset(start)
+            .last_offset(header.last_offset());
+        let payload = batch.payload(DECOMPRESSED_MAX)?;
+        for record in payload.records() {
+            let record = record?;
+            if record.offset >= start {
+                builder.append_record(&record);
+            }
+        }
+        Ok(builder.build())
+    };
+    rebuild().map_err(|error| Error::Damaged(error.to_string()))
 }

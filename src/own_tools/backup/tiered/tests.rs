@@ -260,3 +260,18 @@ async fn a_partition_with_a_master_key_is_filled_with_encrypted_records() {
     let stored = Disk.read(&dir.join(names::file(0, names::LOG))).expect("a segment");
     assert!(!stored.is_empty() && !stored.windows(8).any(|bytes| bytes == b"a secret"));
 }
+
+#[tokio::test]
+async fn deleted_records_stay_deleted_and_their_note_goes_with_the_segment() {
+    let rig = Rig::new(&Settings::for_tests(500, false));
+    rig.copy(1..3, &[(0, 0)], "a").await;
+    rig.copy(3..7, &[(0, 0)], "a").await;
+    let key = rig.archive.list("t", SOURCE, 0).await.expect("a list").remove(1).key;
+    rig.archive.note_log_start(&key, 5).await.expect("it is written");
+
+    let (is_whole, lines) = rig.fill().await.expect("it is filled");
+    assert!(is_whole && lines.contains("offsets 5 to 6 are restored"), "{lines}");
+    assert_eq!(rig.content(), (vec![], expected(&[(5..7, "a")])));
+    assert_eq!(rig.archive.delete(&[key]).await, [Ok(())]);
+    assert_eq!(rig.archive.list("t", SOURCE, 0).await.expect("a list").len(), 1);
+}
