@@ -59,6 +59,7 @@
 //! * The epoch and the committed offset never go back; both are asserted after each step.
 //! * One voter changes at a time. A change begins only after the previous change, and a record of
 //!   the leader's own epoch, are committed.
+//! * A voter whose log was empty or damaged helps to elect no candidate that may lack a committed record.
 //! * A node votes once an epoch, and the vote is on its disk before it is sent.
 //! * Nothing of an earlier epoch is committed before a record of the leader's own is (Raft, section 5.4.2): hence the
 //!   leader's change is the first record of each epoch.
@@ -78,6 +79,7 @@ pub mod control;
 pub mod copy;
 pub mod events;
 pub mod handle;
+mod incomplete_mark;
 mod lineage;
 mod log_repair;
 pub mod machine;

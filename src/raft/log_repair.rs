@@ -111,7 +111,7 @@ pub(super) fn repair(
         tracing::warn!(
             end,
             "this node has lost committed metadata records, and must fetch them from another controller. Until then \
-             it votes for no candidate that lacks them; a restart lifts that restriction"
+             it votes for no candidate that lacks them"
         );
     }
     Ok(lost)

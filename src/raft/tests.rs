@@ -72,6 +72,7 @@ fn voters(ids: &str) -> Outcome<VoterSet> {
 /// epoch. With `in_log=5` the voters are at that offset of the log, and those of `before` were in effect before.
 /// `controller=true` gives the node an endpoint, and `join=true` has it become a voter by itself.
 /// `format=true` is `controller.quorum.auto.format.enable`, and `port` the port that it advertises.
+/// `incomplete=true` marks its log as incomplete.
 fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let mut args = command.consume_args();
     let id = args.lookup_parse("id")?.unwrap_or(1);
@@ -87,6 +88,7 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let auto_join = args.lookup_parse("join")?.unwrap_or(false);
     let auto_format = args.lookup_parse("format")?.unwrap_or(false);
     let synced = args.lookup_parse("synced")?;
+    let is_incomplete = args.lookup_parse("incomplete")?.unwrap_or(false);
     let port = args.lookup_parse("port")?.unwrap_or(1);
     args.reject_rest()?;
     let mut shape = Shape::default();
@@ -125,7 +127,8 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
         shape,
         Random::new(1),
         now,
-    ))
+    )
+    .with_incomplete_log(is_incomplete))
 }
 
 fn fetched(command: &Command) -> Outcome<Event> {
@@ -371,7 +374,7 @@ impl goldenscript::Runner for Node {
 scripts!(
     "scripts", Node::default();
     single_voter serving_fetches observer strangers elections follower leader restarts resignation
-    adding removing upgrading joining moving
+    adding removing upgrading joining moving incomplete
 );
 
 /// A fetch is the only way to the new leader for a voter that keeps out of elections.

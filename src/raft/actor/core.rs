@@ -15,7 +15,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use crate::batch;
 use crate::control::{self, LeaderChange};
 use crate::events::{CommittedBatch, VersionedRecord};
 use crate::machine::role::Role;
@@ -23,6 +22,7 @@ use crate::machine::{LeaderAndEpoch, Machine};
 use crate::quorum_state::ElectionState;
 use crate::store::Store;
 use crate::subscriber::{Source, Subscriber};
+use crate::{batch, incomplete_mark};
 use vltava_metadata::Image;
 use vltava_protocol::error::{ApiError, Error, ErrorCode};
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
@@ -93,6 +93,14 @@ impl Core {
     ) {
         self.proposal = Some(proposal);
         self.answers.insert(ticket, answer);
+    }
+
+    /// Notes on the disk that the log has caught up. After a failure, the node only has to catch up
+    /// once more before it votes freely after its next start.
+    pub(crate) fn clear_incomplete_mark(&self) {
+        if let Err(error) = incomplete_mark::clear(&**self.store.files(), self.store.dir()) {
+            tracing::warn!(%error, "cannot note that the metadata log has caught up");
+        }
     }
 
     /// Whether the backlog of unwritten batches is so large that proposals are refused.

@@ -34,7 +34,7 @@ use crate::quorum_state::ElectionState;
 use crate::store::{Opened, Store, StoreSettings, snapshot_id};
 use crate::subscriber::Subscriber;
 use crate::voters::{Endpoint, ReplicaKey, VoterSet};
-use crate::{batch, configured};
+use crate::{batch, configured, incomplete_mark};
 use vltava_log::cache::Cache;
 use vltava_log::files::Files;
 use vltava_metadata::store::SnapshotBackup;
@@ -211,6 +211,14 @@ impl QuorumActor {
             shape.synced = store.flush(now)?;
         }
 
+        // A controller that has voted with an empty log keeps the mark that it had then, or none.
+        let is_new = shape.end == 0 && state.voted.is_none();
+        let has_lost_records = lost_end.offset > 0 || store.ledger().noted_commit > shape.end;
+        if is_controller && !voters.is_only(spec.me) && (is_new || has_lost_records) {
+            incomplete_mark::set(&*spec.files, store.dir())?;
+        }
+        let is_incomplete = incomplete_mark::is_set(&*spec.files, store.dir())?;
+
         let settings = Settings {
             me: spec.me,
             endpoints: spec.endpoints.clone(),
@@ -229,8 +237,9 @@ impl QuorumActor {
         self.quorum.0.view.store(Some(Arc::clone(store.log().view())));
         let monotonic = spec.clock.monotonic();
         let random = Random::new(spec.seed ^ now.cast_unsigned());
-        let machine =
-            Machine::new(settings, history, state, shape, random, monotonic).with_lost(lost_end);
+        let machine = Machine::new(settings, history, state, shape, random, monotonic)
+            .with_lost(lost_end)
+            .with_incomplete_log(is_incomplete);
         self.core = Some(Core::new(machine, store, state));
         Ok(())
     }
@@ -327,6 +336,7 @@ impl QuorumActor {
         let Some(core) = self.core.as_mut() else { return Ok(()) };
         match effect {
             Effect::WriteState(state) => self.write_state(state, ctx)?,
+            Effect::LogComplete => core.clear_incomplete_mark(),
             Effect::AppendLeaderChange { epoch, first, granting, bootstrap } => {
                 core.append_leader_change(epoch, first, &granting, bootstrap, now);
                 self.flush_soon(ctx);

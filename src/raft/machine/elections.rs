@@ -143,10 +143,18 @@ impl Machine {
         }
 
         // When comparing logs, the last epoch decides; the end offset only breaks a tie. The
-        // candidate must also have any committed records that this node has lost by damage.
+        // candidate must also have any committed records that this node may have lost.
+        self.note_other_log(candidate, last);
         let end = self.shape.end();
-        let is_up_to_date =
-            (last.epoch, last.offset) >= (end.epoch, end.offset) && self.covers_lost_records(last);
+        let mut is_up_to_date = (last.epoch, last.offset) >= (end.epoch, end.offset);
+        if is_up_to_date && !self.covers_lost_records(last) {
+            tracing::warn!(
+                candidate = candidate.id,
+                "refusing a vote: this controller's metadata log is new or damaged, and the candidate may lack \
+                 committed changes. Start all other controllers, or see docs/recovery.md"
+            );
+            is_up_to_date = false;
+        }
         let granted = is_up_to_date && (is_later_epoch || self.may_vote(candidate, pre_vote));
         // A pre-vote that involves an unknown voter must not move this node to the candidate's
         // epoch.
@@ -160,7 +168,12 @@ impl Machine {
         if !is_later_epoch && !is_new_vote {
             return (granted, Vec::new());
         }
-        (granted, self.move_to(epoch, vote, now))
+        let mut effects = self.move_to(epoch, vote, now);
+        // A node that helps to found the cluster has lost nothing.
+        if vote.is_some() && last.offset == 0 {
+            effects.extend(self.complete_log());
+        }
+        (granted, effects)
     }
 
     /// Moves to `epoch`, without a leader until one is known.
@@ -174,11 +187,6 @@ impl Machine {
         let mut effects = self.enter_role(role);
         effects.extend(self.fetch_now());
         effects
-    }
-
-    /// Whether a candidate's log, which ends at `end`, can have the committed records that this log has lost.
-    pub(crate) const fn covers_lost_records(&self, end: OffsetAndEpoch) -> bool {
-        end.offset >= self.lost.offset && end.epoch >= self.lost.epoch
     }
 
     /// Whether this node leads, or follows a leader that answers.

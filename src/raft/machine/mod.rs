@@ -7,13 +7,15 @@
 //! sent after the effects that come with it.
 //!
 //! `elections` handles gaining and losing leadership, `following` the fetches of a node that does not lead, `changes`
-//! and `membership` the changes of the voters, and `addresses` those of their addresses.
+//! and `membership` the changes of the voters, and `addresses` those of their addresses. `incomplete` restricts the
+//! vote of a node that has lost its log.
 
 pub(super) mod addresses;
 pub(super) mod changes;
 pub(super) mod elections;
 pub(super) mod following;
 pub(crate) mod history;
+pub(super) mod incomplete;
 pub mod leader;
 pub(super) mod membership;
 pub(crate) mod role;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 
 use crate::machine::addresses::OwnAddress;
 use crate::machine::history::History;
+use crate::machine::incomplete::OtherLogs;
 use crate::machine::leader::Waiting;
 use crate::machine::membership::{Seat, may_stand};
 use crate::machine::role::{
@@ -85,6 +88,8 @@ pub struct Machine {
     /// The end of the committed records that this log has lost by damage. A candidate gets this
     /// node's vote only if its log reaches as far.
     pub(super) lost: OffsetAndEpoch,
+    /// Set while the log may lack records that this node has once acknowledged.
+    pub(super) incomplete: Option<OtherLogs>,
     /// When to fetch again, during the backoff after a failed fetch.
     pub(super) retry_at: Option<Millis>,
     pub(super) seat: Seat,
@@ -114,6 +119,7 @@ impl Machine {
             role: Role::Resigned(Resigned { epoch, election_at: None }),
             committed: None,
             lost: OffsetAndEpoch::default(),
+            incomplete: None,
             retry_at: None,
             seat: Seat::Unknown,
             seat_at: None,
@@ -285,6 +291,7 @@ impl Machine {
         effects.extend(self.adapt_role_to_voters(now));
         self.update_seat(now);
         effects.extend(self.try_own_address());
+        effects.extend(self.complete_log_if_caught_up());
         effects
     }
 

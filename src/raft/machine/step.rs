@@ -239,6 +239,8 @@ pub enum FetchTarget {
 pub enum Effect {
     /// Make the election state durable. Always the first effect of a step: the others depend on it.
     WriteState(ElectionState),
+    /// Remove the mark of an incomplete log: the disk has all committed records.
+    LogComplete,
     /// Append the first record of an epoch, the change of leader; with `bootstrap` the voters too.
     AppendLeaderChange {
         /// The epoch that begins.

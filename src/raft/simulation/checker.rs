@@ -34,6 +34,10 @@ pub(super) struct Node {
     /// Whether the node advertises an address at which nothing listens.
     pub(super) advertises_wrong_address: bool,
     pub(super) state: ElectionState,
+    /// Whether the disk has the mark of an incomplete log.
+    pub(super) is_incomplete: bool,
+    /// The node does not start before this time, because its disk is being replaced.
+    pub(super) down_until: Millis,
     pub(super) log: Vec<Entry>,
     /// The log start offset: earlier records were deleted, and are in a snapshot.
     pub(super) start: Offset,
@@ -153,6 +157,11 @@ impl Checker {
     ) {
         let first = *self.votes.entry((voter, directory, epoch)).or_insert(candidate);
         assert_eq!(first, candidate, "node {voter} votes twice in epoch {epoch}");
+    }
+
+    /// A voter with a new disk may vote again in an epoch, as long as that gives no second leader.
+    pub(super) fn forget_votes(&mut self, voter: NodeId) {
+        self.votes.retain(|(id, ..), _| *id != voter);
     }
 
     pub(super) fn lead(&mut self, leader: NodeId, epoch: LeaderEpoch, log: &[Entry]) {

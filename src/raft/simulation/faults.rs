@@ -9,6 +9,10 @@ use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::Event;
 use vltava_protocol::types::{Millis, NodeId};
 
+/// How long the replacement of a disk takes: longer than any message travels, and than a leader
+/// stays without a majority.
+const REPLACEMENT_MS: Millis = 4_000;
+
 impl World {
     /// Crashes a node: its machine is lost, and perhaps some unsynced records.
     pub(super) fn crash(&mut self, id: NodeId) {
@@ -54,10 +58,27 @@ impl World {
             6 => self.cut.extend(ids.iter().flat_map(|other| [(id, *other), (*other, id)])),
             7 => self.take_snapshot(id),
             8 => self.step(id, Event::Resign),
+            9 if self.nodes[&id].directory == 0 => self.empty_disk(id),
             9 => self.lose_disk(id),
             _ => self.cut.clear(),
         }
         self.later(50, 1_500, Happening::Fault);
+    }
+
+    /// Gives a fixed voter an empty disk, which the others cannot tell from its old one. No quorum
+    /// survives that for a majority, so all other voters must have complete logs.
+    fn empty_disk(&mut self, id: NodeId) {
+        if self.nodes.values().any(|node| node.is_incomplete || node.log.is_empty()) {
+            return;
+        }
+        self.crash(id);
+        self.checker.forget_votes(id);
+        let down_until = self.now + REPLACEMENT_MS;
+        let node = self.nodes.get_mut(&id).expect("a node");
+        // The counters stay, so that the node ignores syncs and responses from before the loss.
+        let Node { truncations, fetch_id, .. } = *node;
+        *node = Node { truncations, fetch_id, down_until, ..Node::default() };
+        self.at_time(down_until, Happening::Restart(id));
     }
 
     /// Deletes the committed part of the log.

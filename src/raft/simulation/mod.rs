@@ -1,6 +1,7 @@
 //! Whole quorums of pure machines over a network that delays, drops, repeats and partitions, with crashes that lose
 //! unsynced records: all from a seed. After each step the invariants of [`Checker`] hold; when the faults end the
 //! quorum commits again. With odd seeds voters come and go, too, and restart with wrong addresses.
+//! With even seeds the voters are fixed, and their disks are replaced by empty ones.
 //!
 //! `QUORUM_SEEDS=5000` runs more seeds, `QUORUM_SEED=7` one of them.
 
@@ -199,16 +200,18 @@ impl World {
         self.choose_advertised_address(id);
         let settings = self.settings(id);
         let node = self.nodes.get_mut(&id).expect("a node");
-        if node.machine.is_none() {
+        if node.machine.is_none() && now >= node.down_until {
             node.synced = len(&node.log);
             let state = node.state;
+            node.is_incomplete |= node.log.is_empty() && state.voted.is_none();
             let shape = node.shape();
             let random = Random::new(seed);
             let history = match node.directory {
                 0 => node.history().with_fixed(voters),
                 _ => node.history(),
             };
-            node.machine = Some(Machine::new(settings, history, state, shape, random, now));
+            let machine = Machine::new(settings, history, state, shape, random, now);
+            node.machine = Some(machine.with_incomplete_log(node.is_incomplete));
             self.step(id, Event::Start);
         }
     }
@@ -264,6 +267,7 @@ impl World {
                     self.checker.vote((id, node.directory), state.epoch, candidate.id);
                 }
             }
+            Effect::LogComplete => node.is_incomplete = false,
             Effect::AppendLeaderChange { epoch, bootstrap, .. } => {
                 self.checker.lead(id, epoch, &node.log);
                 node.log.push(Entry { epoch, tag, control: Control::Other });
@@ -526,4 +530,14 @@ fn a_quorum_keeps_its_invariants_through_all_faults() {
         committed += world.checker.committed.len();
     });
     assert!(committed > 100, "hardly anything was committed: {committed}");
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "lacks committed records")]
+fn an_empty_voter_that_elects_anybody_is_found() {
+    vltava_runtime::faults::plant_here(Some("empty-voter-elects-anybody"));
+    for seed in (0..400).step_by(2) {
+        World::new(seed).run_until(FAULTS_MS);
+    }
 }

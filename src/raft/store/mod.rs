@@ -7,6 +7,7 @@
 //!   00000000000000004711-0000000003.checkpoint   a snapshot: all below 4711, the last record of epoch 3
 //!   quorum-state                           the election state
 //!   quorum-history, quorum-committed       see `lineage::ledger`
+//!   quorum-incomplete                      see `incomplete_mark`
 //!   partition.metadata                     the fixed topic id
 //! ```
 //!
