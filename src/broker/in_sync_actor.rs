@@ -17,7 +17,7 @@ use vltava_controller::client::ControllerClient;
 use vltava_metrics::Metrics;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::partition_tags;
 use vltava_protocol::types::{NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, PartitionData, TopicData,
@@ -205,8 +205,8 @@ pub fn request<'a>(
             leader_epoch: proposal.leader_epoch,
             partition_epoch: proposal.partition_epoch,
             new_isr_with_epochs,
-            // An extension of Vltava's: the records of earlier epochs that the leader will commit.
-            unknown_tags: proposal.inherited.map(Inherited::to_tags).unwrap_or_default(),
+            // Extensions of Vltava's, which the controller stores for later elections and leaders.
+            unknown_tags: partition_tags(proposal.inherited, proposal.ordered_start),
             ..Default::default()
         });
     }

@@ -16,6 +16,7 @@ use vltava_metadata::delta::{NO_LEADER_CHANGE, merge};
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::NodeId;
 use vltava_protocol::wire::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerState, PartitionData,
@@ -100,6 +101,8 @@ impl Machine {
         // leader epoch than the proposal's is ignored.
         change.inherited = Inherited::from_tags(&proposal.unknown_tags)
             .filter(|inherited| inherited.leader_epoch == proposal.leader_epoch);
+        change.ordered_start = OrderedStart::from_tags(&proposal.unknown_tags)
+            .filter(|start| start.leader_epoch == proposal.leader_epoch);
 
         // Without a record nothing changes, and the response has the current state.
         let Some(record) = change.build() else { return Ok(partition_response(index, partition)) };

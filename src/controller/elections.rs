@@ -14,6 +14,7 @@ use vltava_metadata::leader_racks::LeaderRule;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::{OrderedStart, partition_tags};
 use vltava_protocol::types::{NONE, NodeId, TopicIdPartition, Uuid};
 use vltava_protocol::wire::stored::metadata::PartitionChangeRecord;
 use vltava_runtime::faults;
@@ -73,6 +74,8 @@ pub(crate) struct Change<'a> {
     /// Where the records of earlier epochs end that a new leader is about to commit. Stored in the
     /// metadata, for the comparison of logs in `best_copy`.
     pub(crate) inherited: Option<Inherited>,
+    /// A deletion of records that the leader reports, because a replica has missed it.
+    pub(crate) ordered_start: Option<OrderedStart>,
     /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
     elr: Vec<NodeId>,
     directories: BTreeMap<NodeId, Uuid>,
@@ -109,6 +112,7 @@ impl<'a> Change<'a> {
             recovery: partition.leader_recovery_state,
             incomplete: None,
             inherited: None,
+            ordered_start: None,
             elr: partition.elr.clone(),
             directories: directories.collect_map(),
         }
@@ -152,14 +156,12 @@ impl<'a> Change<'a> {
         if self.recovery != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery.code();
         }
-        // `inherited` says where the records of earlier leader epochs end, for the comparison of
-        // logs in `best_copy`. Kafka's record has no field for it, so it travels in a tagged field
+        // Kafka's record has no fields for the leader's reports, so new ones travel in tagged fields
         // that Kafka ignores.
-        if let Some(inherited) = self.inherited
-            && Some(inherited) != self.partition.inherited
-        {
-            record.unknown_tags = inherited.to_tags();
-        }
+        record.unknown_tags = partition_tags(
+            self.inherited.filter(|inherited| Some(*inherited) != self.partition.inherited),
+            self.ordered_start.filter(|start| Some(*start) > self.partition.ordered_start),
+        );
 
         self.assert_invariants(&record);
         (!is_noop(&record)).then_some(record)

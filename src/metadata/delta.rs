@@ -24,6 +24,7 @@ use crate::topics::{
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::{NodeId, PartitionId, ScramCredential, TopicId, Uuid};
 use vltava_protocol::wire::stored::metadata::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord,
@@ -319,6 +320,7 @@ impl Delta {
                 // committed. Elections by the best log need that. It is Vltava's own state, so it
                 // travels in tagged fields, which Kafka ignores.
                 inherited: Inherited::from_tags(&record.unknown_tags),
+                ordered_start: OrderedStart::from_tags(&record.unknown_tags),
             },
         );
         self.note_partition_changed(record.topic_id, record.partition_id);
@@ -524,6 +526,8 @@ pub fn merge(
     // `inherited` is Vltava's own state, in tagged fields that Kafka ignores. A record without them
     // leaves it as it is.
     partition.inherited = Inherited::from_tags(&record.unknown_tags).or(partition.inherited);
+    partition.ordered_start =
+        OrderedStart::from_tags(&record.unknown_tags).or(partition.ordered_start);
     partition.partition_epoch = partition.partition_epoch.wrapping_add(1);
     Ok(())
 }

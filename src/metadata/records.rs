@@ -13,7 +13,7 @@ use crate::own_settings;
 use crate::topics::{PartitionRegistration, TopicImage};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::error::Error;
-use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::partition_tags;
 use vltava_protocol::types::{NONE, Offset, PartitionId, TopicId, Uuid};
 use vltava_protocol::wire::records::{Batch, RecordsError};
 use vltava_protocol::wire::stored::metadata::{
@@ -232,7 +232,7 @@ pub fn partition_record(
         eligible_leader_replicas: elr_field(&partition.elr),
         last_known_elr: elr_field(&partition.last_known_elr),
         // Vltava's own state travels in tagged fields, which Kafka ignores.
-        unknown_tags: partition.inherited.map(Inherited::to_tags).unwrap_or_default(),
+        unknown_tags: partition_tags(partition.inherited, partition.ordered_start),
     }
 }
 

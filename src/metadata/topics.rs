@@ -8,6 +8,7 @@ use imbl::{HashMap, OrdMap};
 
 use vltava_protocol::extensions::tag;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::{
     LeaderEpoch, NONE, NodeId, PartitionId, TopicId, TopicIdPartition, Uuid,
 };
@@ -122,6 +123,8 @@ pub struct PartitionRegistration {
     pub clean_since: CleanSince,
     /// The last records that a leader has committed although other epochs lay between theirs and its own.
     pub inherited: Option<Inherited>,
+    /// The last deletion of records that a replica has missed.
+    pub ordered_start: Option<OrderedStart>,
 }
 
 impl Default for PartitionRegistration {
@@ -140,6 +143,7 @@ impl Default for PartitionRegistration {
             partition_epoch: 0,
             clean_since: CleanSince::default(),
             inherited: None,
+            ordered_start: None,
         }
     }
 }

@@ -90,6 +90,8 @@ pub mod tag {
     /// In the partitions of AlterPartition, and in the metadata records of partitions: the records of earlier epochs
     /// that a leader commits ([`crate::log_ends::Inherited`]).
     pub const INHERITED: u32 = 30_396;
+    /// Where `INHERITED` may be: how far a command has deleted the records ([`crate::ordered_start`]).
+    pub const ORDERED_START: u32 = 30_419;
     /// In the partitions of a metadata snapshot: since when all elections were clean (`metadata::topics::CleanSince`).
     pub const CLEAN_SINCE: u32 = 30_423;
     /// In DescribeLogDirs: asks for the cluster's history, and returns it. In ApiVersions, between a node and the

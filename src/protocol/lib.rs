@@ -83,6 +83,9 @@ pub mod problems;
 // The ends of the logs of partitions without a leader.
 pub mod log_ends;
 
+// A deletion of records that a replica has missed.
+pub mod ordered_start;
+
 // Destructive changes, and the manifests of what they have destroyed.
 pub mod undo;
 pub mod unread;

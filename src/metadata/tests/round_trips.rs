@@ -2,6 +2,7 @@
 
 use super::*;
 use vltava_protocol::log_ends::{Inherited, LogEnd};
+use vltava_protocol::ordered_start::{OrderedStart, partition_tags};
 
 fn some_nodes(dice: &mut Random) -> Vec<i32> {
     (0..dice.below(4)).map(|_| dice.below(9) as i32).collect()
@@ -38,7 +39,9 @@ fn any_record(dice: &mut Random, image: &Image) -> MetadataRecord {
             record.eligible_leader_replicas = Some(some_nodes(dice));
             if dice.below(2) == 0 {
                 let end = LogEnd { epoch: 5, offset: 1 + dice.below(9) as i64 };
-                record.unknown_tags = Inherited::new(7, end, [3, 0]).to_tags();
+                let start = OrderedStart { leader_epoch: 6, offset: end.offset };
+                record.unknown_tags =
+                    partition_tags(Some(Inherited::new(7, end, [3, 0])), Some(start));
             }
             MetadataRecord::Partition(record)
         }

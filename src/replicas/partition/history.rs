@@ -10,6 +10,7 @@ use vltava_log::kept::Kind;
 use vltava_metadata::topics::PartitionRegistration;
 use vltava_protocol::error::Error;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::{LeaderEpoch, Millis, NodeId, Offset};
 
 /// The values for the `head` of [`Log::keep_outside`] that save all records before the tail, or none.
@@ -25,6 +26,8 @@ pub(crate) struct History {
     has_matched: bool,
     /// See [`PartitionRegistration::inherited`].
     pub(super) inherited: Option<Inherited>,
+    /// See [`PartitionRegistration::ordered_start`].
+    pub(super) ordered_start: Option<OrderedStart>,
     /// Whether the replica has all committed records, by the metadata.
     pub(crate) is_complete: bool,
     /// Whether this is the first replica of a partition without a leader.
@@ -69,6 +72,7 @@ impl History {
             partition.leader().is_none() && partition.replicas.first() == Some(&me);
         self.clean_since = partition.clean_since.0;
         self.inherited = partition.inherited;
+        self.ordered_start = partition.ordered_start;
     }
 
     /// Whether the replicas that stay in `partition` have all that this one has seen committed.

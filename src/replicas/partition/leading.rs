@@ -35,6 +35,8 @@ impl Replica {
         let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
         self.update_redundancy(me, partition);
         self.history.lock().update(me, partition);
+        let ordered_offset = partition.ordered_start.map_or(0, |start| start.offset);
+        self.ordered_offset.store(ordered_offset, Ordering::Release);
         self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
         self.shared_view().waiters().changed();
         // Recheck the high watermark: pending appends may be waiting for replicas that were removed.
@@ -100,7 +102,7 @@ impl Replica {
         hears
     }
 
-    /// Looks for followers that are too far behind. True if the controller should be told of a new in-sync set.
+    /// Looks for followers that are too far behind. True if there is a new proposal for the controller.
     pub fn check_lag(&self, now: Millis) -> bool {
         let limits = self.settings().replication;
         let end = self.shared_view().log_end_offset();
@@ -112,7 +114,8 @@ impl Replica {
             // The leader no longer waits for a follower that was about to join.
             self.request_commit();
         }
-        machine.check_lag(end, now, limits)
+        // A report of a deletion may be left from before a restart, or from a failed request.
+        machine.check_lag(end, now, limits) || machine.check_ordered_start(self.ordered_to())
     }
 
     /// The ISR proposal that the controller has not answered yet.

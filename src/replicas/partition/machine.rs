@@ -28,6 +28,7 @@ pub(super) use starts::Copies;
 use vltava_metadata::topics::{LeaderRecoveryState, PartitionRegistration};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::log_ends::Inherited;
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 use vltava_runtime::faults;
 
@@ -170,6 +171,8 @@ pub struct Proposal {
     pub isr: Vec<(NodeId, i64)>,
     /// The records of earlier epochs that the leader is about to commit.
     pub inherited: Option<Inherited>,
+    /// A deletion of records that a follower has missed.
+    pub ordered_start: Option<OrderedStart>,
 }
 
 /// The partition's state after a proposal, from the controller.
@@ -208,6 +211,10 @@ pub struct Machine {
     proposed: Option<Vec<(NodeId, i64)>>,
     /// The log's state at the start of this leader epoch; none until the partition's actor has reported it.
     begun: Option<LeaderLogState>,
+    /// The log start offset that the controller must learn, because a follower has missed a deletion.
+    start_to_report: Offset,
+    /// The log start offset that the controller has learned in this leader epoch.
+    reported_start: Offset,
 }
 
 impl Machine {
@@ -268,6 +275,7 @@ impl Machine {
         self.leaving.clear();
         // If the metadata has this leader's report on inherited records, they may be committed.
         self.note_reported(partition.inherited);
+        self.note_start_reported(partition.ordered_start);
         // Do not wait for replicas outside the in-sync set until they have caught up anew.
         self.stop_waiting_for_outsiders();
         self.assert_invariants();
@@ -462,6 +470,7 @@ impl Machine {
             partition_epoch: self.partition_epoch,
             isr,
             inherited,
+            ordered_start: self.unreported_start(),
         })
     }
 
@@ -486,6 +495,7 @@ impl Machine {
                 // committed. Do not wait for the metadata to show the report: a Kafka controller,
                 // or one of an earlier release, does not store it.
                 self.note_reported(sent.inherited);
+                self.note_start_reported(sent.ordered_start);
                 false
             }
             // The partition has changed; new metadata will say how. Until then the proposed ISR may be in effect.

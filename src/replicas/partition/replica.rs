@@ -70,6 +70,8 @@ pub struct Replica {
     pub(super) is_alone: AtomicBool,
     /// Whether a message to advance the high watermark is pending for the actor. Shared with that message.
     pub(super) commit_due: Arc<AtomicBool>,
+    /// The offset of the metadata's `ordered_start`, or 0. It spares each commit the lock of `history`.
+    pub(super) ordered_offset: AtomicI64,
     /// Whether the published metadata has the partition.
     is_published: AtomicBool,
     /// The log corruption that readers have found.
@@ -122,6 +124,7 @@ impl Replica {
             machine: Mutex::default(),
             is_alone: AtomicBool::new(true),
             commit_due: Arc::default(),
+            ordered_offset: AtomicI64::new(0),
             is_published: AtomicBool::new(false),
 
             // No reader or writer has met any trouble yet.

@@ -53,6 +53,7 @@ impl Context {
             partition_epoch: partition.partition_epoch,
             isr: partition.isr.iter().map(|node| (*node, broker_epoch(*node))).collect(),
             inherited: None,
+            ordered_start: None,
         };
         let proposals = std::iter::once((*id, &unchanged));
         let request = request(self.node_id, broker_epoch(self.node_id), proposals);

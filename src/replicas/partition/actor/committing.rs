@@ -290,6 +290,7 @@ impl PartitionActor {
         let Leadership { may_lead: leads, epoch } = self.catch_up_with_leadership(ctx);
         let replica = &self.spec.replica;
         let State::Open(log) = &mut self.state else { return };
+        replica.repeat_missed_deletion(log);
         if !leads {
             replica.history().store_match(log);
             return self.uncommitted.refuse_all();

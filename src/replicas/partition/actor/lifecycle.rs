@@ -93,6 +93,8 @@ impl PartitionActor {
         }
 
         self.has_failed_to_open = false;
+        // Readers must not see the log before it has dropped what was deleted while it was closed.
+        self.spec.replica.repeat_missed_deletion(&mut log);
         self.spec.replica.set_open(true);
         self.spec.replica.report_if_short();
         // The settings may have changed while the log was being opened. Later changes are sent to the open log.

@@ -1,6 +1,8 @@
-//! What a leader that lacks its oldest records knows of its followers' copies of them. Pure.
+//! What a leader knows of its followers' copies of the records before its log start, and what it
+//! tells the controller if a command has deleted those records. Pure.
 
 use super::{Machine, UNKNOWN};
+use vltava_protocol::ordered_start::OrderedStart;
 use vltava_protocol::types::{NodeId, Offset};
 
 /// The followers' copies of the records before an offset, from the worst case to the best.
@@ -17,6 +19,45 @@ pub(in crate::partition) enum Copies {
 }
 
 impl Machine {
+    /// Has the controller learn that a command has deleted the records before `offset`, if a follower
+    /// out of sync may still have some. True if there is a new proposal, which carries the report.
+    pub(in crate::partition) fn check_ordered_start(&mut self, offset: Offset) -> bool {
+        if self.has_absentee_before(offset) {
+            self.start_to_report = self.start_to_report.max(offset);
+        }
+        let is_due =
+            self.unreported_start().is_some() && self.proposed.is_none() && self.begun.is_some();
+        if is_due {
+            self.propose(self.isr.clone());
+        }
+        is_due
+    }
+
+    /// Whether no later leader would serve the deleted records before `offset`, once the followers
+    /// in sync have deleted them.
+    pub(in crate::partition) fn is_deletion_safe(&self, offset: Offset) -> bool {
+        self.leads() && (offset <= self.reported_start || !self.has_absentee_before(offset))
+    }
+
+    /// Whether a follower out of sync may have records before `offset`.
+    fn has_absentee_before(&self, offset: Offset) -> bool {
+        let mut absentees = self.followers.iter().filter(|follower| !self.is_in_sync(follower.id));
+        absentees.any(|follower| follower.log_start.max(0) < offset)
+    }
+
+    /// The deletion that the controller has yet to learn of.
+    pub(super) fn unreported_start(&self) -> Option<OrderedStart> {
+        let start = OrderedStart { leader_epoch: self.leader_epoch, offset: self.start_to_report };
+        (start.offset > self.reported_start).then_some(start)
+    }
+
+    /// Notes that the controller has received the report `reported`.
+    pub(super) fn note_start_reported(&mut self, reported: Option<OrderedStart>) {
+        if let Some(start) = reported.filter(|start| start.leader_epoch == self.leader_epoch) {
+            self.reported_start = self.reported_start.max(start.offset);
+        }
+    }
+
     /// Whether the replica on the node `id` follows this leader.
     pub(in crate::partition) fn has_follower(&self, id: NodeId) -> bool {
         self.follower(id).is_some()

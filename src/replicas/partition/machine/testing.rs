@@ -20,6 +20,8 @@ impl Machine {
             uncounted,
             proposed,
             begun,
+            start_to_report: _,
+            reported_start: _,
         } = self;
         (leader_epoch, is_recovering, isr, uncounted, proposed, begun).hash(hasher);
         // Any other follower must fetch again before it counts.

@@ -5,6 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::*;
+use crate::partition::machine::Altered;
+use vltava_protocol::ordered_start::OrderedStart;
 
 /// The follower fetches, and its log begins at `log_start`. True if the leader then proposes that
 /// it joins the in-sync replicas.
@@ -99,5 +101,72 @@ fn records_are_deleted_when_no_live_follower_has_them() {
         });
         assert_eq!(replica.until_deleted(5, within(60_000), |_, _| true).await, Ok(5));
         fetching.await.unwrap();
+    });
+}
+
+#[test]
+fn the_controller_learns_of_a_deletion_only_if_a_follower_has_missed_it() {
+    System::new().block_on(async {
+        let (replica, _top) = running().await;
+        let table = PartitionTable::default();
+        lead_with_follower(&replica, 3);
+        let delete = |log: &mut Log| {
+            write(log, 10, 0);
+            log.delete_records(5).unwrap()
+        };
+        replica.with_log(delete).await.unwrap();
+        let stored = || replica.until_deletion_stored(&table, 5, Instant::now());
+        assert_eq!(stored().await, Ok(()));
+        assert_eq!(replica.proposal(), None, "the follower is in sync, and deletes them itself");
+
+        leave_follower_out(&replica);
+        assert_eq!(stored().await, Err(ErrorCode::RequestTimedOut));
+        until(|| replica.check_lag(0) || replica.proposal().is_some()).await;
+        let proposal = replica.proposal().unwrap();
+        assert_eq!(proposal.ordered_start, Some(OrderedStart { leader_epoch: 3, offset: 5 }));
+
+        let altered = Altered { leader_epoch: 3, partition_epoch: 2, isr: vec![1] };
+        replica.altered(&proposal, Ok(altered));
+        assert_eq!(stored().await, Ok(()));
+        assert!(!replica.check_lag(0), "one report is enough");
+    });
+}
+
+/// The start of a log with ten records of epoch 3, after its replica was elected although it has
+/// missed the deletion `ordered`.
+async fn start_after_election(ordered: OrderedStart) -> Offset {
+    let (replica, _top) = running().await;
+    lead_with_follower(&replica, 3);
+    let fill = |log: &mut Log| {
+        for offset in 0..10 {
+            let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(3);
+            batch.append(NOW, None, Some(b"value"));
+            log.append_as_follower(&batch.build(), 3, NOW).unwrap();
+        }
+    };
+    replica.with_log(fill).await.unwrap();
+
+    let elected = PartitionRegistration {
+        replicas: vec![1, 2],
+        isr: vec![1],
+        leader: 1,
+        leader_epoch: 9,
+        ordered_start: Some(ordered),
+        ..Default::default()
+    };
+    replica.update(1, 0, &elected);
+    until(|| replica.shared_view().high_watermark() > 0 || !replica.machine.lock().needs_begin(9))
+        .await;
+    replica.with_log(|log| log.log_start_offset()).await.unwrap()
+}
+
+#[test]
+fn a_new_leader_repeats_the_deletion_that_it_has_missed() {
+    System::new().block_on(async {
+        let start =
+            |leader_epoch, offset| start_after_election(OrderedStart { leader_epoch, offset });
+        assert_eq!(start(3, 7).await, 7);
+        assert_eq!(start(5, 20).await, 10, "its log ends before the offset");
+        assert_eq!(start(2, 7).await, 0, "these records were written after the deletion");
     });
 }

@@ -2,7 +2,8 @@
 //!
 //! The new start offset applies at once. A segment is deleted when all of its records are before it. The response comes
 //! when all replicas on live nodes have stored the new start: one of them could be elected, and serve them again.
-//! `low_watermark` is the least log start offset of these replicas.
+//! `low_watermark` is the least log start offset of these replicas. If another replica is away, the response also waits
+//! until the controller has stored the new start for it.
 //!
 //! OFFSET_OUT_OF_RANGE: the offset exceeds the high watermark. POLICY_VIOLATION: the topic is compacted without a
 //! deletion policy. INVALID_TOPIC_EXCEPTION: the topic is internal. REQUEST_TIMED_OUT: the leader has deleted the
@@ -80,7 +81,7 @@ pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteR
         let mut partitions = Vec::with_capacity(deleted.len());
         for (partition_index, deleted) in deleted {
             let result = match deleted {
-                Ok(deleted) => finish(&call, deleted, commit_deadline, deadline).await,
+                Ok(deleted) => finish(&call, &deleted, commit_deadline, deadline).await,
                 Err(code) => Err(code),
             };
             partitions.push(DeleteRecordsPartitionResult {
@@ -183,6 +184,8 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     deleted.map_err(|error| error.code())?;
     // Followers that lack the same records learn from their next fetch that the loss is accepted.
     view.waiters().changed();
+    // Report at once, so that the controller gets all partitions of the request together.
+    replica.report_deletion(&call.context.partitions);
 
     // Kafka Streams empties its repartition topics all the time, which would flood the history.
     if offset > start && !replica.name.topic.ends_with("-repartition") {
@@ -204,15 +207,27 @@ fn has_yielding_follower(call: &Call, id: TopicIdPartition) -> bool {
     live.any(|node| has_placeholder(partition, *node))
 }
 
-/// Waits until the followers have deleted the records, and returns the low watermark. If the
-/// partition was stalled, also deletes the remaining records that are committed by `commit_deadline`.
+/// Waits until no later leader would serve the deleted records, and returns the low watermark.
 async fn finish(
     call: &Call,
-    deleted: Deleted,
+    deleted: &Deleted,
     commit_deadline: Instant,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
-    let low_watermark = until_gone(call, &deleted, deadline).await?;
+    let low_watermark = finish_on_live_nodes(call, deleted, commit_deadline, deadline).await?;
+    until_stored(call, &deleted.replica, low_watermark, commit_deadline, deadline).await?;
+    Ok(low_watermark)
+}
+
+/// Waits until the followers have deleted the records, and returns the low watermark. If the
+/// partition was stalled, also deletes the remaining records that are committed by `commit_deadline`.
+async fn finish_on_live_nodes(
+    call: &Call,
+    deleted: &Deleted,
+    commit_deadline: Instant,
+    deadline: Instant,
+) -> Result<Offset, ErrorCode> {
+    let low_watermark = until_gone(call, deleted, deadline).await?;
     let Some(end) = deleted.stalled_end else { return Ok(low_watermark) };
 
     let replica = &deleted.replica;
@@ -257,6 +272,31 @@ async fn until_gone(
             && partition.is_none_or(|partition| is_awaited(partition, node, is_silent))
     };
     replica.until_deleted(*offset, deadline, is_alive).await
+}
+
+/// Waits until the metadata has the deletion, if a replica that is away has missed it.
+///
+/// A controller that is down or full must not keep an operator from freeing a disk. So the request
+/// succeeds without it at `short_deadline`, unless an ordinary election could choose that replica.
+/// The leader goes on reporting the deletion.
+async fn until_stored(
+    call: &Call,
+    replica: &Replica,
+    offset: Offset,
+    short_deadline: Instant,
+    deadline: Instant,
+) -> Result<(), ErrorCode> {
+    let image = call.context.image();
+    let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition);
+    let table = &call.context.partitions;
+    if partition.is_some_and(|partition| !partition.elr.is_empty()) {
+        return replica.until_deletion_stored(table, offset, deadline).await;
+    }
+
+    match replica.until_deletion_stored(table, offset, short_deadline).await {
+        Err(ErrorCode::RequestTimedOut) => Ok(()),
+        stored => stored,
+    }
 }
 
 /// Whether the response waits for the replica on the live `node`.
