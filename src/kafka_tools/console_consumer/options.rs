@@ -145,7 +145,7 @@ fn check(given: &Given) -> Result<(), Stop> {
 /// another option implies reading past records, and otherwise its end.
 fn start(given: &Given) -> Result<Start, Stop> {
     let Some(text) = given.value("offset")? else {
-        let reads_history = ["from-beginning", "until", "exit-at-end"]
+        let reads_history = ["from-beginning", "until", "exit-at-end", "before-offset"]
             .iter()
             .chain(&search::OPTIONS)
             .any(|option| given.has(option));

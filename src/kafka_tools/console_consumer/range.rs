@@ -40,6 +40,8 @@ pub(super) struct Range {
     since: Option<Millis>,
     /// The latest timestamp, exclusive.
     until: Option<Millis>,
+    /// The offset at which the only partition ends, exclusive.
+    before_offset: Option<Offset>,
     /// Whether to stop at the end offsets that the partitions had at the start.
     exits_at_end: bool,
     /// Whether to go on with new records after the range.
@@ -53,7 +55,10 @@ impl Range {
     pub(super) fn parse(given: &Given, has_group: bool) -> Result<Option<Self>, Stop> {
         given.exclude("last", &["since", "until", "offset", "from-beginning"])?;
         given.exclude("since", &["offset", "from-beginning"])?;
-        given.exclude("follow", &["exit-at-end"])?;
+        given.exclude("follow", &["exit-at-end", "before-offset"])?;
+        if given.has("before-offset") && !given.has("partition") {
+            return Err(Stop::Usage("--before-offset needs --partition.".to_owned()));
+        }
         let searches = super::search::OPTIONS.iter().any(|name| given.has(name));
         if given.has("follow") && !given.has("last") && !searches {
             return Err(Stop::Usage("--follow needs --last, or a search.".to_owned()));
@@ -61,7 +66,7 @@ impl Range {
 
         // These options choose their own start, so they cannot be combined with a group.
         let mut seeking_options =
-            ["last", "since", "until"].into_iter().chain(super::search::OPTIONS);
+            ["last", "since", "until", "before-offset"].into_iter().chain(super::search::OPTIONS);
         let seeking_option = seeking_options.find(|name| given.has(name));
         if has_group && let Some(name) = seeking_option {
             return Err(Stop::Usage(format!("--{name} would move the offsets of the group.")));
@@ -84,6 +89,11 @@ impl Range {
         let parse_count = |text: &str| {
             text.parse().map_err(|_| invalid_value("last", "a number from 0 up", text))
         };
+        let parse_offset = |text: &str| {
+            let offset = text.parse::<Offset>().ok().filter(|offset| *offset >= 0);
+            offset.ok_or_else(|| invalid_value("before-offset", "a number from 0 up", text))
+        };
+        let before_offset = given.value("before-offset")?.map(parse_offset).transpose()?;
         let since = time("since")?;
         let until = time("until")?;
         if since.zip(until).is_some_and(|(since, until)| since >= until) {
@@ -93,6 +103,7 @@ impl Range {
             last: given.value("last")?.map(parse_count).transpose()?,
             since,
             until,
+            before_offset,
             // A search stops at the present end of the partitions, unless `--until` gives it an
             // end.
             exits_at_end: given.has("exit-at-end") || (searches && !given.has("until")),
@@ -118,8 +129,16 @@ impl Range {
         let mut list_offsets =
             async |time| offsets_at(&mut cluster, &to_read, time, isolation).await;
         let firsts = list_offsets(EARLIEST).await?;
-        let ends = list_offsets(LATEST).await?;
-        let is_bounded = self.exits_at_end || self.until.is_some() || self.last.is_some();
+        let mut ends = list_offsets(LATEST).await?;
+        if let Some(before) = self.before_offset {
+            for (place, end) in &mut ends {
+                *end = before.min(*end).max(firsts.get(place).copied().unwrap_or_default());
+            }
+        }
+        let is_bounded = self.exits_at_end
+            || self.before_offset.is_some()
+            || self.until.is_some()
+            || self.last.is_some();
         let has_end = is_bounded && !self.follows;
         let window_ends = has_end.then(|| Ends::new(ends.clone()));
         let window = Window {

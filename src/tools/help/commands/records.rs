@@ -150,6 +150,8 @@ pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
                 "Stop reading each partition at its first record at or after this time, or at its \
                  current end. With --exit-at-end: read on to the end, to find records that arrived \
                  late."),
+            opt("--before-offset OFFSET",
+                "With --partition: print only the records before this offset, and end.").newer(),
             opt("--exit-at-end",
                 "Exit after the records that exist now. Unless another start is given, begin at \
                  the oldest record."),
