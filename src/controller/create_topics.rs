@@ -203,7 +203,8 @@ impl Machine {
             self.check_name(&topic.name)?;
         }
         crate::masks::inherit(self.image(), &self.config, &topic.name, &mut overrides)?;
-        let config_records = self.topic_config_records(&topic.name, &overrides)?;
+        let config_records =
+            self.topic_config_records(&topic.name, &overrides, source.is_some())?;
 
         let leader_racks = overrides.get(LEADER_RACKS).map(String::as_str);
         let mut partitions = self.new_partitions(topic, leader_racks)?;

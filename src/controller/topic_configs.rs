@@ -48,14 +48,18 @@ pub(crate) fn topic_change<'a>(
 
 impl Machine {
     /// Validates the settings `overrides` that a request gives a new topic, and returns their
-    /// records.
+    /// records. A topic that `is_restored` has had them before, so a conflict with a later default
+    /// of the brokers must not keep its records from returning.
     pub(crate) fn topic_config_records(
         &self,
         topic: &str,
         overrides: &BTreeMap<String, String>,
+        is_restored: bool,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         if !overrides.is_empty() {
-            dynamic::validate_topic(&self.config, overrides)?;
+            if !is_restored {
+                dynamic::validate_topic(&self.config, overrides)?;
+            }
             // Refuse masked fields that the cluster could not enforce, and settings that need a
             // feature of Vltava that some broker lacks.
             crate::masks::check_new(self.image(), &self.config, topic, overrides)?;

@@ -133,3 +133,21 @@ fn mirror_entries_go_when_their_topic_cannot_return() {
     }
     assert!(!has_mirror_entries(cluster, ID));
 }
+
+#[test]
+fn a_topic_returns_although_a_later_default_conflicts_with_its_settings() {
+    let mut cluster = former_source();
+    let id = create(&mut cluster, "old", None);
+    let mut set = |kind: ResourceType, resource: &str, name, value: &str| {
+        let request = set_config(kind.0, resource.to_owned(), name, Some(value.to_owned()));
+        let reply = cluster.send(request, 1);
+        assert_eq!(reply.responses[0].error_code, 0, "{reply:?}");
+    };
+    set(ResourceType::TOPIC, "old", "max.compaction.lag.ms", "1000");
+    set(ResourceType::BROKER, "", "log.cleaner.min.compaction.lag.ms", "2000");
+    delete(&mut cluster, "old");
+
+    let topic = "old".to_owned();
+    let source = Source { topic, topic_id: id, epoch: 1_000, ends: vec![9], ..Source::default() };
+    assert_ne!(create(&mut cluster, "old", Some(source)), id);
+}

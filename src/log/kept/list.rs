@@ -13,7 +13,7 @@ use super::{Kept, Kind, remove_folder};
 use crate::files::Files;
 use crate::manager::LogManager;
 use crate::names::{self, Directory};
-use crate::view::LogOffsets;
+use crate::view::{LogOffsets, PartitionView};
 use crate::{epochs, partition_metadata, undo};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, TopicId, TopicPartition, Uuid};
@@ -117,18 +117,22 @@ impl LogManager {
     /// Saves the kept folders of a replica that is about to leave the log directory `log_dir`, by
     /// moving them into a new stray: no other replica has their records.
     ///
-    /// Two kinds of folders are not saved, and go with the log: those with records that were never
-    /// committed (`Tail`), and those with records that a user has deleted (`Undo`).
-    pub fn spare_folders(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<()> {
+    /// Folders with records that were never committed (`Tail`) go with the log. Those with records
+    /// that a user has deleted (`Undo`) stay apart, because they expire. `view` is that of the log,
+    /// if it is open.
+    pub fn spare_folders(
+        &self,
+        log_dir: usize,
+        partition: &TopicPartition,
+        view: Option<&PartitionView>,
+    ) -> io::Result<()> {
         let files = self.files();
         let dir = self.path_of(log_dir, partition)?;
         let mut folders = match files.list(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
-        // A folder for undo has a note, a small file that describes the deletion. Only that note is
-        // moved out of the log's directory, so that it stays on this disk.
-        self.leave_notes(log_dir, partition);
+        self.leave_undo_folders(log_dir, partition, view);
 
         folders.retain(|entry| {
             let goes_with_log = entry.name.starts_with(Kind::Tail.name())

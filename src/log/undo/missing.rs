@@ -3,25 +3,18 @@
 //! An *act* is one destructive change, such as a DeleteRecords request. The segments that it
 //! deletes are kept in a folder beside the log, whose *note* says which offsets were deleted.
 //!
-//! * A replica that leaves a disk leaves its notes behind, without their segments.
-//! * The time of the file `partition.metadata` says from when on a directory has all its notes. At first that is the
-//!   time at which any release has made the directory. Moving it forwards needs no room on the disk.
-//!   For a new partition it is set back, because nothing was deleted there before.
+//! The time of the file `partition.metadata` says from when on a directory has all its notes. At first that is the
+//! time at which any release has made the directory. Moving it forwards needs no room on the disk.
+//! For a new partition it is set back, because nothing was deleted there before.
 
 use std::io;
 use std::path::Path;
 
-use super::{
-    DeletedPrefix, Folder, NOTE, base_offsets, folder_paths, folders, read_note, time_of,
-    write_note,
-};
+use super::{folder_paths, read_note, time_of};
+use crate::Log;
 use crate::files::Files;
-use crate::manager::LogManager;
-use crate::names::{self, PARTITION_METADATA};
-use crate::{Log, partition_metadata};
-use vltava_protocol::error::Error;
-use vltava_protocol::types::{Millis, Offset, TopicPartition, Uuid, is_internal_topic};
-use vltava_protocol::undo::UndoManifest;
+use crate::names::PARTITION_METADATA;
+use vltava_protocol::types::Millis;
 
 /// Returns the time from which every act that has deleted records in the partition's directory
 /// `dir` has a readable note there.
@@ -71,73 +64,5 @@ impl Log {
         if let Some((_, time)) = self.settings.undo.as_ref().and_then(|undo| undo.limits.as_ref()) {
             note_missing(&*self.place.files, &self.dir(), now.max(*time));
         }
-    }
-}
-
-impl LogManager {
-    /// Moves the notes out of a partition's directory before the replica leaves that disk. Waits for the disk.
-    pub(crate) fn leave_notes(&self, log_dir: usize, partition: &TopicPartition) {
-        if let Err(error) = self.move_notes(log_dir, partition) {
-            tracing::warn!(partition = %partition, %error, "cannot keep the descriptions of earlier deletions while a replica leaves this \
-                 disk: vltava undo will not know what it had deleted");
-        }
-    }
-
-    /// Moves each undo folder of a partition out of its directory, as a `-delete` directory of its
-    /// own. The segments are removed, and the note is changed to say that no deleted record is
-    /// kept.
-    ///
-    /// A folder whose note is unreadable, or of an internal topic, moves as it is.
-    fn move_notes(&self, log_dir: usize, partition: &TopicPartition) -> Result<(), Error> {
-        let files = &**self.files();
-        let dir = self.path_of(log_dir, partition)?;
-        let folders = folders(files, &dir)?;
-        if folders.is_empty() {
-            return Ok(());
-        }
-
-        // The log starts at its checkpointed start offset, or at its first segment if that is
-        // higher.
-        let start = self
-            .offsets_at_rest(log_dir, partition)
-            .log_start_offset
-            .max(base_offsets(files, &dir)?.first().copied())
-            .unwrap_or(0);
-
-        for (index, Folder { path, note, .. }) in folders.iter().enumerate() {
-            if let Some(note) = note.as_ref()
-                && !is_internal_topic(&partition.topic)
-            {
-                // A changed retention has no end offset: it has deleted everything up to now.
-                let end = match note.end {
-                    Offset::MAX => {
-                        DeletedPrefix::find(files, &dir, &folders[index..], start)?.taken_to
-                    }
-                    end => end,
-                };
-
-                tracing::warn!(partition = %partition, start = note.start, end, "removing deleted records for good: their replica leaves this disk");
-                // With `kept_from` at the end of the deleted range, no record counts as kept.
-                write_note(
-                    files,
-                    path,
-                    &UndoManifest { end, kept_from: Some(end), ..note.clone() },
-                )?;
-                for entry in files.list(path)?.iter().filter(|entry| entry.name != NOTE) {
-                    files.remove(&path.join(&entry.name))?;
-                }
-                // The note must not pass for one of a later topic with the same name.
-                if let Some(topic_id) = partition_metadata::read(files, &dir)? {
-                    partition_metadata::write(files, path, topic_id)?;
-                    files.fsync_dir(path)?;
-                }
-            }
-
-            let target = dir.with_file_name(names::deleted(partition, Uuid::random()));
-            files.rename(path, &target)?;
-            // List the new directory among the node's kept folders.
-            self.note_deleted(log_dir, target);
-        }
-        Ok(files.fsync_dir(self.dirs()[log_dir].path())?)
     }
 }

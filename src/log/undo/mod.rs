@@ -3,7 +3,7 @@
 //! ```text
 //! orders-0/undo.1767225600000/     segments that the log has deleted since a destructive change
 //! orders-0.<uuid>-delete/          the whole log of a deleted topic
-//! orders-1.<uuid>-delete/          or the note of an `undo.TIME` whose replica has left this disk
+//! orders-1.<uuid>-delete/          or an `undo.TIME` whose replica has left this disk
 //! ```
 //!
 //! An *act* is one destructive change: a DeleteRecords request, a lowered retention, a switch to
@@ -16,11 +16,13 @@
 //! its folder stays.
 //!
 //! `whole` keeps the logs of deleted topics, and makes a log from either kind of folder. `room`
-//! removes kept records when the disk needs room. `missing` leaves a sign wherever a note is lost
+//! removes kept records when the disk needs room. `moved` keeps them when their replica
+//! leaves. `missing` leaves a sign wherever a note is lost
 //! early, so that a part of an act's records is never taken for all of them.
 
 mod front;
 mod missing;
+mod moved;
 mod room;
 mod whole;
 
@@ -33,6 +35,8 @@ use std::sync::Arc;
 pub use front::DeletedPrefix;
 pub(crate) use missing::note_folder_missing;
 pub use missing::noted_from;
+pub use moved::MovedRecords;
+pub use whole::PrefixSource;
 
 use crate::files::{Durability, Files, remove_if_there, replace};
 use crate::kept::{Kind, remove_folder};

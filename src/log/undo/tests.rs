@@ -248,3 +248,50 @@ fn sequences_may_have_a_gap_only_in_a_restored_partition() {
     let refused = Err(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(produce(&mut with_open_transaction(1), 5, 0), refused);
 }
+
+/// Restores the act at `since` from what the log of `t` has left behind, and returns the offsets of
+/// the new log.
+fn restore_moved(logs: &LogManager, since: Millis) -> Range<Offset> {
+    let partition = TopicPartition::new("t", 0);
+    let source = PrefixSource { partition, topic_id: Uuid::ONE, log: None };
+    let name = format!("restored{since}");
+    let target = TopicPartition::new(&name, 0);
+    logs.restore_deleted_prefix(&source, since, (0, &target), NEW).unwrap();
+    let note = logs.before_restored(0, &target).unwrap().expect("the records are kept");
+    let mut log = open(logs, &name, NEW).unwrap();
+    logs.finish_restored((0, &mut log), &note, &[], 9, 0).unwrap();
+    log.log_start_offset()..log.log_end_offset()
+}
+
+#[test]
+fn deleted_records_stay_within_reach_when_their_replica_leaves_the_disk() {
+    for is_open in [true, false] {
+        let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+        let logs = manager(&files);
+        let mut log = filled(&logs);
+        for offset in [3, 7] {
+            log.delete_records_for("User:a", offset, offset).unwrap();
+            log.retain(0).unwrap();
+        }
+        let view = is_open.then(|| log.view().clone());
+        logs.spare_folders(0, log.topic_partition(), view.as_deref()).unwrap();
+        logs.remove_dir(&log.dir()).unwrap();
+
+        // Each act has needed a segment of the next folder, or of the log.
+        assert_eq!([restore_moved(&logs, 3), restore_moved(&logs, 7)], [1..4, 3..8]);
+    }
+}
+
+#[test]
+fn what_a_replica_leaves_behind_ends_at_a_hole() {
+    let files = MemoryFiles::with(Quirks { has_links: true, ..Quirks::default() });
+    let logs = manager(&files);
+    let mut log = filled(&logs);
+    log.delete_records_for("User:a", 9, 5).unwrap();
+    log.keep_for_undo(&log.view().segments()[..2]);
+    log.truncate_fully_and_start_at(50, 6).unwrap();
+    logs.leave_undo_folders(0, log.topic_partition(), None);
+
+    let moved = logs.moved_records(log.topic_partition(), Uuid::ONE).unwrap();
+    assert_eq!((moved[0].prefix.offsets.clone(), moved[0].prefix.taken_to), (1..4, 9));
+}

@@ -11,7 +11,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{DeletedPrefix, NOTE, folders, read_note, remove, time_of, write_note};
+use super::{
+    DeletedPrefix, Folder, MovedRecords, NOTE, folders, read_note, remove, time_of, write_note,
+};
 use crate::append::PendingAppend;
 use crate::files::{Files, read_exact_at, remove_if_there};
 use crate::kept::{Kept, Kind};
@@ -29,6 +31,29 @@ use vltava_protocol::undo::{Cause, UndoManifest, Whole};
 const CHUNK: u64 = 1 << 20;
 /// How often the segments of a log are gathered, if it deletes some of them meanwhile.
 const ATTEMPTS_MAX: usize = 5;
+
+/// A partition that has lost its oldest records, as far as this node has it.
+#[derive(Debug)]
+pub struct PrefixSource {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The id of its topic.
+    pub topic_id: TopicId,
+    /// If this node has a replica: its log directory, and its offsets unless the log is closed.
+    pub log: Option<(usize, Option<LogOffsets>)>,
+}
+
+/// The kept records of one act.
+struct Found {
+    /// The time of the act.
+    time: Millis,
+    prefix: DeletedPrefix,
+    /// The directory of the log, or the one that it has left behind.
+    dir: PathBuf,
+    /// Whether `dir` is that of a log in use.
+    is_live: bool,
+    high_watermark: Offset,
+}
 
 /// The note in `dir` and its details, if it is the note of a deleted topic.
 fn whole_note(files: &dyn Files, dir: &Path) -> io::Result<Option<(UndoManifest, Whole)>> {
@@ -306,54 +331,47 @@ impl LogManager {
         Ok(())
     }
 
-    /// Restores records that were deleted from the start of a live log, as the log of a new topic:
-    /// fills `target` with the records that `source` has lost by its first deletion at or after the
-    /// time `since`. Does nothing if none of them is kept. `topic_id` is the id of the new topic.
+    /// Restores records that were deleted from the start of a log, as the log of a new topic: fills
+    /// `target` with the records that `source` has lost by its first deletion at or after the time
+    /// `since`. Does nothing if none of them is kept. `topic_id` is the id of the new topic.
     ///
-    /// `source_dir` and `log_dir` are the indexes of the log directories of `source` and `target`.
-    /// `offsets` are the source's, or `None` while its log is closed. If the source deletes
-    /// segments during the copy, the copy is repeated.
+    /// If the source deletes segments during the copy, or moves, the copy is repeated.
     pub fn restore_deleted_prefix(
         &self,
-        (source_dir, source, offsets): (usize, &TopicPartition, Option<LogOffsets>),
+        source: &PrefixSource,
         since: Millis,
         (log_dir, target): (usize, &TopicPartition),
         topic_id: TopicId,
     ) -> Result<(), Error> {
         let files = &**self.files();
-        let dir = self.path_of(source_dir, source)?;
-        let offsets = offsets.unwrap_or_else(|| self.offsets_at_rest(source_dir, source));
         // The log is assembled under a `-delete` name, so that a crash leaves no partial partition.
         let staging = self
             .path_of(log_dir, target)?
             .with_file_name(names::deleted(target, self.incarnation()));
-        let log_start = offsets.log_start_offset.unwrap_or(0);
 
         for _ in 0..ATTEMPTS_MAX {
             remove(files, &staging)?;
-            let prefix = find_deleted_since(files, &dir, since, log_start)?;
-            if prefix.offsets.is_empty() {
-                return Ok(());
-            }
+            let Some(found) = self.find_deleted_since(source, since)? else { return Ok(()) };
 
             // Link or copy the segments into `staging`. If the source has changed meanwhile, begin
             // again, and ignore any error, which that change may have caused.
-            let gathered = gather(files, &prefix, &dir, &staging);
-            if find_deleted_since(files, &dir, since, log_start)?.segments != prefix.segments {
+            let gathered = gather(files, &found.prefix, &found.dir, &staging, found.is_live);
+            let again = self.find_deleted_since(source, since)?;
+            if again.is_none_or(|again| again.prefix.segments != found.prefix.segments) {
                 continue;
             }
             gathered?;
 
             // Bind the encryption keys to the new partition, and give the log the note of a deleted
             // topic, by which `finish_restored` makes it ready when it is opened.
-            data_keys::rebind(files, self.master_keys(), &staging, source, target)?;
+            data_keys::rebind(files, self.master_keys(), &staging, &source.partition, target)?;
             partition_metadata::write(files, &staging, topic_id)?;
-            let high_watermark = offsets.high_watermark.max(prefix.offsets.end);
+            let high_watermark = found.high_watermark.max(found.prefix.offsets.end);
             let note = UndoManifest {
                 topic: target.topic.clone(),
                 partition: target.partition,
                 since,
-                start: prefix.offsets.start,
+                start: found.prefix.offsets.start,
                 end: high_watermark,
                 cause: Cause::Topic(Whole {
                     topic_id,
@@ -369,6 +387,42 @@ impl LogManager {
         Err(Error::Io(io::Error::other(
             "the log deletes segments faster than they can be copied for the restore",
         )))
+    }
+
+    /// Finds the kept records of the first act at or after `since`: beside the log of `source`, or
+    /// where its replica has left them. A changed retention may have both, and the older records win.
+    fn find_deleted_since(
+        &self,
+        source: &PrefixSource,
+        since: Millis,
+    ) -> io::Result<Option<Found>> {
+        let files = &**self.files();
+        let mut found = Vec::new();
+        if let Some((log_dir, offsets)) = source.log {
+            let dir = self.path_of(log_dir, &source.partition)?;
+            let offsets =
+                offsets.unwrap_or_else(|| self.offsets_at_rest(log_dir, &source.partition));
+            let folders = folders(files, &dir)?;
+            let is_meant = |folder: &Folder| folder.since >= since && folder.note.is_some();
+            if let Some(first) = folders.iter().position(is_meant) {
+                let log_start = offsets.log_start_offset.unwrap_or(0);
+                let prefix = DeletedPrefix::find(files, &dir, &folders[first..], log_start)?;
+                let high_watermark = offsets.high_watermark;
+                let time = folders[first].since;
+                found.push(Found { time, prefix, dir, high_watermark, is_live: true });
+            }
+        }
+        for moved in self.moved_records(&source.partition, source.topic_id)? {
+            let MovedRecords { folder, prefix, high_watermark } = moved;
+            let time = folder.since;
+            found.push(Found { time, prefix, dir: folder.path, high_watermark, is_live: false });
+        }
+
+        let first = found.into_iter().filter(|found| found.time >= since).min_by_key(|found| {
+            let offsets = &found.prefix.offsets;
+            (found.time, offsets.is_empty(), offsets.start)
+        });
+        Ok(first.filter(|found| !found.prefix.offsets.is_empty()))
     }
 
     /// If the log of `partition` is being restored, sets its checkpointed offsets from its note,
@@ -420,28 +474,22 @@ impl LogManager {
     }
 }
 
-/// Finds the records that the log in `dir` has deleted by the first act at or after `since`.
-fn find_deleted_since(
-    files: &dyn Files,
-    dir: &Path,
-    since: Millis,
-    log_start: Offset,
-) -> io::Result<DeletedPrefix> {
-    let folders = folders(files, dir)?;
-    let first = folders.iter().position(|folder| folder.since >= since && folder.note.is_some());
-    DeletedPrefix::find(files, dir, &folders[first.unwrap_or(folders.len())..], log_start)
-}
-
 /// Puts the segments of `front` and their keys into the directory `staging`. They are hard-linked,
-/// except for the files that a log may write to: those of the log in `dir`, and the last one.
-fn gather(files: &dyn Files, front: &DeletedPrefix, dir: &Path, staging: &Path) -> io::Result<()> {
+/// except for the files that a log may write to: those in `dir` if it `is_live`, and the last one.
+fn gather(
+    files: &dyn Files,
+    front: &DeletedPrefix,
+    dir: &Path,
+    staging: &Path,
+    is_live: bool,
+) -> io::Result<()> {
     files.create_dir(staging)?;
     let last = front.segments.keys().next_back();
     for (base, folder) in &front.segments {
         let name = names::file(*base, names::LOG);
         let from = folder.join(&name);
         let to = staging.join(&name);
-        if folder == dir || Some(base) == last || files.link(&from, &to).is_err() {
+        if (is_live && folder == dir) || Some(base) == last || files.link(&from, &to).is_err() {
             copy(files, &from, &to)?;
         }
     }

@@ -102,7 +102,17 @@ pub(super) fn rank(held: &UndoFolder) -> impl Ord + use<> {
         // For records from the start of a log: an empty copy is worst. Otherwise prefer a copy that
         // reaches the end of what the act took, and then the one that starts earliest.
         _ if note.start >= note.end => (false, None, -note.start, note.end, 0),
-        _ => (is_whole, Some(held.taken_to.is_none().into()), -note.start, note.end, 0),
+        _ => {
+            // Of two equal copies, that of a present replica is better: the other broker may be leaving.
+            let is_replica = !held.replicas.is_empty();
+            (
+                is_whole,
+                Some(held.taken_to.is_none().into()),
+                -note.start,
+                note.end,
+                is_replica.into(),
+            )
+        }
     }
 }
 
@@ -132,7 +142,8 @@ impl Lost {
             for (_, other) in copies {
                 let taken_from_other = taken_offsets(other);
                 taken.start = taken.start.min(taken_from_other.start);
-                if !best.is_complete {
+                // A copy that a replica has left behind knows nothing of later deletions.
+                if !best.is_complete || best.replicas.is_empty() {
                     taken.end = taken.end.max(taken_from_other.end);
                 }
             }
@@ -179,6 +190,28 @@ impl Lost {
             }
             _ => None,
         }
+    }
+}
+
+impl Entry {
+    /// Whether `broker` has deleted records of this act that no other broker has.
+    pub(super) fn needs_broker(&self, broker: NodeId) -> bool {
+        let losses = match &self.kind {
+            Kind::Topic(lost) | Kind::Records(lost) => std::slice::from_ref(lost),
+            Kind::Limits(_, losses) => losses.as_slice(),
+            Kind::Acls(_) | Kind::Offsets(_) => &[],
+        };
+        losses.iter().flat_map(|lost| lost.copies.values()).any(|copies| {
+            let has_too = |offsets: &Range<Offset>| {
+                let mut others = copies.iter().filter(|(id, _)| *id != broker);
+                others.any(|(_, other)| {
+                    other.note.start <= offsets.start && offsets.end <= other.note.end
+                })
+            };
+            let own = copies.iter().filter(|(id, _)| *id == broker);
+            own.map(|(_, copy)| copy.note.start..copy.note.end)
+                .any(|offsets| !offsets.is_empty() && !has_too(&offsets))
+        })
     }
 }
 

@@ -26,6 +26,7 @@ mod differences;
 mod plan;
 mod purge;
 mod restore;
+mod share_groups;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -222,6 +223,13 @@ impl Survey {
             notes.push(format!("nothing is kept of tiered, diskless and mirrored topics: {name}, for one, is {kind}"));
         }
         notes
+    }
+
+    /// Returns a line for each act that could no longer be undone in full without `broker`.
+    pub fn kept_only_by(&self, broker: NodeId) -> Vec<String> {
+        let mut entries = self.entries();
+        entries.retain(|entry| entry.remark.is_none() && entry.needs_broker(broker));
+        entries.iter().map(|entry| format!("{} {}", entry.id, entry.what)).collect()
     }
 
     /// Returns the list of acts, with its caveats, as JSON.

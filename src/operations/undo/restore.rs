@@ -25,7 +25,7 @@ use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::encode;
 use vltava_protocol::types::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicPartition};
-use vltava_protocol::undo::{Position, Restoring, Source};
+use vltava_protocol::undo::{Position, Restoring, Source, UndoFolder};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::create_topics::CreateTopicsRequest;
 use vltava_runtime::pause::Pause;
@@ -223,6 +223,9 @@ impl Plan {
                 self.lines
                     .push(format!("{verb} {transactions} in {name}, as in all other topics."));
             }
+        }
+        if is_topic_deleted {
+            self.name_share_groups(cluster, survey, &topic.name).await;
         }
         restore.request = Some(request);
         Ok(())
@@ -430,11 +433,16 @@ fn assign(lost: &Lost, survey: &Survey) -> Vec<(PartitionId, Vec<NodeId>)> {
     for partition in (0..).take(lost.topic.partitions) {
         let copies = lost.copies.get(&partition).map_or(&[][..], Vec::as_slice);
         // If the topic still exists, a copy lists the partition's replicas. An empty list means
-        // that this broker has only kept the lost records, and is no replica any more. Skip it,
-        // because it may have been drained on purpose.
+        // that this broker is no replica any more. It may have been drained on purpose, so it is
+        // used only if it has the best copy, which has records.
         let is_topic_deleted = lost.since.is_none();
-        let copies =
-            copies.iter().filter(|(_, copy)| is_topic_deleted || !copy.replicas.is_empty());
+        let is_needed = |copy: &UndoFolder| {
+            copy.note.start < copy.note.end
+                && copies.first().is_some_and(|(_, best)| rank(copy) == rank(best))
+        };
+        let copies = copies
+            .iter()
+            .filter(|(_, copy)| is_topic_deleted || !copy.replicas.is_empty() || is_needed(copy));
 
         let best = copies.clone().min_by_key(|(id, copy)| {
             (Reverse(rank(copy)), is_drained(id), count(&leader_counts, id))
@@ -555,7 +563,7 @@ impl Restore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vltava_protocol::undo::{Cause, Holdings, Topic, UndoFolder, UndoManifest, Whole};
+    use vltava_protocol::undo::{Cause, Holdings, Topic, UndoManifest, Whole};
 
     /// The replicas of a deleted partition with three, of which these brokers have a copy that ends
     /// at the given offset. Broker 1 is drained.

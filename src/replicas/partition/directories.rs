@@ -101,11 +101,21 @@ async fn prepare_removal(undo: &Undo, replica: &Arc<Replica>, fate: Fate) -> Fat
             }
             let logs = undo.logs.clone();
             let moved = replica.clone();
-            let sparing = move || logs.spare_folders(moved.log_dir(), &moved.name);
+            let view = replica.open_view();
+            let sparing = move || logs.spare_folders(moved.log_dir(), &moved.name, view.as_deref());
             let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
             return if is_spared { Fate::Deleted } else { Fate::Kept };
         }
-        Fate::Kept => {}
+        // No undo can reach the deleted records inside a stray.
+        Fate::Kept => {
+            let logs = undo.logs.clone();
+            let stray = replica.clone();
+            let view = replica.open_view();
+            let leaving =
+                move || logs.leave_undo_folders(stray.log_dir(), &stray.name, view.as_deref());
+            // An error means that the node is stopping.
+            let _ = replica.device().run_to_end(leaving).await;
+        }
     }
     fate
 }

@@ -463,7 +463,7 @@ fn exchange_names(
     let deleted_name = names::deleted(name, Uuid::random());
 
     // Records that were set aside in the old directory exist nowhere else, and must stay.
-    logs.spare_folders(moving.replica.log_dir(), name)?;
+    logs.spare_folders(moving.replica.log_dir(), name, Some(&**source.view()))?;
     let exchanged =
         rename(logs, copy, &partition_name).and_then(|()| rename(logs, source, &deleted_name));
     let Err(error) = exchanged else { return Ok(()) };

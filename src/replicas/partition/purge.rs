@@ -24,7 +24,7 @@ use vltava_log::{Log, journal, partition_metadata, undo as files};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{Millis, TopicPartition, Uuid};
-use vltava_protocol::undo::Order;
+use vltava_protocol::undo::{Cause, Order, UndoManifest};
 
 /// The longest search in the object store. The tool that asks must get its answer.
 const STORE_WITHIN: Duration = Duration::from_secs(10);
@@ -110,10 +110,14 @@ fn erase_folders(
             continue;
         }
 
-        // A deleted or stray directory is erased whole, unless its topic was deleted after the
+        // A deleted or stray directory is erased whole, unless its records were deleted after the
         // order and can still be restored. In all other directories, only the folders from before
         // the order are erased. Each entry of `to_erase` is a path and the time of its deletion.
-        let is_later = deletion.is_some_and(|(_, act)| act.time > time);
+        let is_later_act = |note: UndoManifest| {
+            matches!(note.cause, Cause::Records(_) | Cause::Limits(_)) && note.since > time
+        };
+        let is_later = deletion.is_some_and(|(_, act)| act.time > time)
+            || files::read_note(disk, &directory.path).ok().flatten().is_some_and(is_later_act);
         let mut to_erase = match directory.kind {
             Directory::Stray(_) | Directory::Deleted(_) if !is_later => {
                 vec![(directory.path, None)]

@@ -17,7 +17,7 @@ use crate::partition::table::PartitionTable;
 use vltava_log::kept::Kind;
 use vltava_log::manager::LogManager;
 use vltava_log::partition_metadata;
-use vltava_log::undo::{self as files, DeletedPrefix, Folder};
+use vltava_log::undo::{self as files, DeletedPrefix, Folder, MovedRecords};
 use vltava_metadata::{Image, undo};
 use vltava_protocol::types::{Millis, Offset, is_internal_topic};
 use vltava_protocol::undo::{
@@ -256,6 +256,7 @@ fn describe_orphan(
     mut note: UndoManifest,
 ) -> Option<UndoFolder> {
     let deleted_from = note.start;
+    let mut taken_to = None;
     let (epoch, is_complete) = match note.cause {
         // The log of a deleted topic can be restored, except for the segments before `kept_from`,
         // which were removed when the disk needed room.
@@ -264,23 +265,27 @@ fn describe_orphan(
                 note.kept_from.map_or(deleted_from, |kept_from| kept_from.max(deleted_from));
             (epoch, is_complete)
         }
-        // Records that DeleteRecords or a new retention has removed from a log can be restored only
-        // from a replica in use. So the restorable range is empty, and lies at the deletion's end.
+        // A replica has left these records behind, or only their note. Then the restorable range is
+        // empty, and lies at the deletion's end.
         Cause::Records(_) | Cause::Limits(_) => {
             let topic_id = partition_metadata::read(&**logs.files(), dir).ok()??;
             let partition = image.topics.partition_by_id(topic_id, note.partition)?;
             // A new retention goes on deleting, so its note has no end. Count no offsets then.
             let is_open_ended = note.end == Offset::MAX;
             let deleted_to = if is_open_ended { deleted_from } else { note.end.max(deleted_from) };
-            note.start = deleted_to;
-            note.end = deleted_to;
-            (Some(partition.leader_epoch), false)
+            let moved = MovedRecords::read(&**logs.files(), dir).ok().flatten();
+            let is_kept = moved.is_some();
+            let kept = moved.map_or(deleted_to..deleted_to, |moved| moved.prefix.offsets);
+            note.start = kept.start;
+            note.end = kept.end;
+            taken_to = (deleted_to > kept.end).then_some(deleted_to);
+            (Some(partition.leader_epoch), is_kept)
         }
         // A coordinator's note has no records.
         Cause::Offsets(_) | Cause::Transactions(_) => (None, false),
     };
     let given_up = note.start - deleted_from;
-    Some(UndoFolder { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to: None })
+    Some(UndoFolder { note, epoch, is_complete, replicas: Vec::new(), given_up, taken_to })
 }
 
 /// Reads the folders of the `replicas` whose logs are open, each with the offsets that it can still

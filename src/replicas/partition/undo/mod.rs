@@ -29,7 +29,7 @@ use super::table::PartitionTable;
 use vltava_config::Config;
 use vltava_log::kept::Kept;
 use vltava_log::manager::LogManager;
-use vltava_log::undo::{Restored, Settings};
+use vltava_log::undo::{PrefixSource, Restored, Settings};
 use vltava_log::{Log, partition_metadata};
 use vltava_metadata::unreadable::is_unreadable;
 use vltava_metadata::{Image, mirrors, undo};
@@ -255,7 +255,10 @@ impl Undo {
             Some(path) => {
                 tracing::info!(partition = %name, path = %path.display(), "the topic was deleted while this node was down")
             }
-            None => set_aside(&self.logs, log_dir, name),
+            None => {
+                self.logs.leave_undo_folders(log_dir, name, None);
+                set_aside(&self.logs, log_dir, name);
+            }
         }
     }
 
@@ -379,10 +382,6 @@ impl Undo {
     ) -> Result<(), Error> {
         let name = &replica.name;
         let id = replica.id.topic_id;
-        let live_source = self
-            .table
-            .find(&TopicPartition::new(&source.topic, name.partition))
-            .filter(|other| is_first_leader && other.id.topic_id == source.topic_id);
 
         if let Some(deleted_log) =
             self.deleted_log_for(replica).filter(|kept| kept.log_dir == log_dir)
@@ -390,13 +389,17 @@ impl Undo {
             // The source topic was deleted, and its whole log was kept.
             self.logs.restore_whole(&deleted_log, name, id, is_first_leader)?;
         } else if let Some(deleted_at) = source.since
-            && let Some(from) = live_source
+            && is_first_leader
         {
             // The source topic still exists, and has lost its oldest records. Only the leader takes
             // them, and the followers fetch them.
-            let offsets = from.open_view().map(|view| view.offsets());
+            let partition = TopicPartition::new(&source.topic, name.partition);
+            let topic_id = source.topic_id;
+            let live = self.table.find(&partition).filter(|other| other.id.topic_id == topic_id);
+            let log =
+                live.map(|live| (live.log_dir(), live.open_view().map(|view| view.offsets())));
             self.logs.restore_deleted_prefix(
-                (from.log_dir(), &from.name, offsets),
+                &PrefixSource { partition, topic_id, log },
                 deleted_at,
                 (log_dir, name),
                 id,

@@ -174,6 +174,11 @@ pub const DRAIN: Program = Program::new(
                 "Let each broker send and receive at most BYTES a second for the moves.",
             ),
             opt(
+                "--accept-harm",
+                "With --replicas: continue even if only this broker keeps deleted records that \
+                 'vltava undo' can bring back. They are lost when you remove the broker.",
+            ),
+            opt(
                 "--undo",
                 "Give the broker its share of leaders back. With --replicas, also give it its \
                  share of replicas back.",

@@ -1,0 +1,69 @@
+//! Tells which share groups lose their positions with a deleted topic. Their coordinators drop that
+//! state at the deletion, so an undo cannot give it back.
+
+use std::time::Duration;
+
+use super::Survey;
+use super::plan::Plan;
+use vltava_client::Cluster;
+use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
+use vltava_protocol::wire::messages::share_group_describe::ShareGroupDescribeRequest;
+
+/// The time that a coordinator has for each answer.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+
+impl Plan {
+    /// Adds a warning for the share groups that subscribe to the deleted `topic`, and a line for
+    /// those of which nobody can tell any more whether they have read it.
+    pub(super) async fn name_share_groups(
+        &mut self,
+        cluster: &mut Cluster,
+        survey: &Survey,
+        topic: &str,
+    ) {
+        let brokers = Vec::from_iter(survey.brokers.keys().copied());
+        let request = ListGroupsRequest::default();
+        let mut readers = Vec::new();
+        let mut unknown = Vec::new();
+        for (broker, answer) in cluster.ask_each(&brokers, &request, ANSWERED_WITHIN).await {
+            let listed = answer.map(|response| response.groups).unwrap_or_default();
+            let shared =
+                listed.into_iter().filter(|group| group.group_type.eq_ignore_ascii_case("share"));
+            let group_ids = Vec::from_iter(shared.map(|group| group.group_id));
+            if group_ids.is_empty() {
+                continue;
+            }
+
+            unknown.extend(group_ids.iter().cloned());
+            let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
+            let answers = cluster.ask_each(&[broker], &request, ANSWERED_WITHIN).await;
+            let responses = answers.into_iter().filter_map(|(_, answer)| answer.ok());
+            for group in responses.flat_map(|response| response.groups) {
+                if group.members.is_empty() {
+                    continue;
+                }
+                unknown.retain(|id| *id != group.group_id);
+                let mut topics =
+                    group.members.iter().flat_map(|member| &member.subscribed_topic_names);
+                if topics.any(|name| name == topic) {
+                    readers.push(group.group_id.clone());
+                }
+            }
+        }
+
+        let advice = "They begin anew as share.auto.offset.reset says, by default after the \
+                      restored records. `vltava share-groups --reset-offsets` moves a stopped group";
+        if !readers.is_empty() {
+            let groups = readers.join(", ");
+            self.doubts.push(format!(
+                "these share groups have lost their positions in {topic}: {groups}. {advice}"
+            ));
+        }
+        if !unknown.is_empty() {
+            let groups = unknown.join(", ");
+            self.lines.push(format!(
+                "If these share groups have read {topic}, their positions do not return: {groups}. {advice}."
+            ));
+        }
+    }
+}
