@@ -112,6 +112,12 @@ impl Machine {
             filter_results.push(filter_result(matched));
         }
 
+        if let Err(error) = crate::masks::check_acl_deletion(self.image(), &self.config, &to_delete)
+        {
+            let filter_results = vec![filter_result(Err(error)); request.filters.len()];
+            return Decision::reply(DeleteAclsResponse { filter_results, ..Default::default() });
+        }
+
         let records = to_delete
             .into_iter()
             .map(|id| RemoveAccessControlEntryRecord { id, ..Default::default() })

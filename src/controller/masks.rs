@@ -5,6 +5,8 @@
 //! out those fields for every consumer that lacks Read on the tag. For some tags they give a
 //! *pseudonym* instead: a keyed hash, which is equal for equal values.
 
+use std::collections::BTreeSet;
+
 use crate::topic_configs::topic_change;
 use vltava_config::Config;
 use vltava_metadata::Image;
@@ -15,7 +17,7 @@ use vltava_metadata::masks::{
 use vltava_metadata::{own_settings, support};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::types::list_items;
+use vltava_protocol::types::{Uuid, list_items};
 use vltava_raft::events::VersionedRecord;
 use vltava_security::vocabulary::ResourceType as AclType;
 
@@ -142,12 +144,6 @@ pub(crate) fn check_new(
         return Ok(());
     }
 
-    // Whether everybody may act on the cluster resource, and so fetch as a follower. With Open
-    // Policy Agent (OPA) as the authorizer, the ACLs say nothing about that.
-    let is_cluster_open = config.allow_everyone_if_no_acl_found()
-        && !config.has_opa()
-        && !image.acls.by_id().values().any(|acl| acl.resource_type == AclType::Cluster.code());
-
     let why = if let Some(tag) = tags_in(settings).find(|tag| is_malformed_tag(tag)) {
         format!("{tag:?} is no tag: a tag has no blank, slash, star, bracket or quote.")
     } else if topic.starts_with("__") || topic == config.schema_registry_topic() {
@@ -159,7 +155,7 @@ pub(crate) fn check_new(
             "{node} would not apply it: it runs Apache Kafka or an earlier Vltava, or has no authorizer. Change \
              that, or unregister the node if it is gone."
         )
-    } else if is_cluster_open {
+    } else if is_cluster_open(image, config, &BTreeSet::new()) {
         "with allow.everyone.if.no.acl.found and no ACL on the cluster, everybody may fetch as a follower, which \
          sees all fields. Give ClusterAction on the cluster to the nodes first."
             .to_owned()
@@ -167,6 +163,36 @@ pub(crate) fn check_new(
         return Ok(());
     };
     Err(ApiError::new(ErrorCode::InvalidConfig, format!("{MASKED_TAGS} cannot be set: {why}")))
+}
+
+/// Refuses to delete the ACLs `to_delete` if everybody could then get around the masks.
+pub(crate) fn check_acl_deletion(
+    image: &Image,
+    config: &Config,
+    to_delete: &BTreeSet<Uuid>,
+) -> Result<(), ApiError> {
+    let opens_cluster = is_cluster_open(image, config, to_delete)
+        && !is_cluster_open(image, config, &BTreeSet::new());
+    if !opens_cluster {
+        return Ok(());
+    }
+    let Some((topic, _)) = masks::masked_topics(image).next() else { return Ok(()) };
+
+    let why = format!(
+        "With allow.everyone.if.no.acl.found and no ACL on the cluster, everybody could read the \
+         masked fields of '{topic}'. Keep an ACL on the cluster, or remove {MASKED_TAGS} first."
+    );
+    Err(ApiError::new(ErrorCode::PolicyViolation, why))
+}
+
+/// Whether everybody may act on the cluster resource, and so fetch as a follower, without the ACLs
+/// `deleted`. With Open Policy Agent (OPA) as the authorizer, the ACLs say nothing about that.
+fn is_cluster_open(image: &Image, config: &Config, deleted: &BTreeSet<Uuid>) -> bool {
+    if !config.allow_everyone_if_no_acl_found() || config.has_opa() {
+        return false;
+    }
+    let mut kept = image.acls.by_id().iter().filter(|(id, _)| !deleted.contains(*id));
+    !kept.any(|(_, acl)| acl.resource_type == AclType::Cluster.code())
 }
 
 fn is_malformed_tag(tag: &str) -> bool {
