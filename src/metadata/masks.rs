@@ -3,7 +3,7 @@
 use crate::configs::{ConfigMap, ResourceType};
 use crate::image::Image;
 use crate::tables::UNMASKED_TAGS;
-use crate::undo;
+use crate::{own_settings, undo};
 use vltava_config::NameStrategy;
 use vltava_protocol::types::{Millis, list_items};
 
@@ -24,6 +24,11 @@ pub const KEY_TYPE: &str = "pseudonym.key.type";
 pub const SECRET: &str = "pseudonym.secret";
 /// The settings that say how a topic with masked tags is masked.
 pub const DETAILS: [&str; 5] = [EXCEPT, PSEUDONYM_TAGS, KEY_TAG, KEY_TYPE, SECRET];
+
+/// The header of a dead letter that lists the tags whose fields are pseudonyms in its copy.
+pub const LETTER_PSEUDONYMS: &str = "__dlq.errors.pseudonyms";
+/// The item of that list which says that the whole key is a pseudonym. No tag has a slash.
+pub const WHOLE_KEYS: &str = "/key";
 
 /// The items of the list in the setting `key`; empty if it is not set.
 pub fn listed<'a>(settings: &'a ConfigMap, key: &str) -> Vec<&'a str> {
@@ -85,6 +90,37 @@ pub fn tags_in(settings: &ConfigMap) -> impl Iterator<Item = &str> + Clone {
 pub fn settings_of<'a>(image: &'a Image, topic: &str) -> Option<&'a ConfigMap> {
     let settings = image.configs.topic(topic)?;
     tags_in(settings).next().is_some().then_some(&**settings)
+}
+
+/// The settings by which copies of the records of `topic` are masked, also after its deletion.
+pub fn of_copies(image: &Image, topic: &str) -> Option<ConfigMap> {
+    if image.topics.id(topic).is_some() {
+        return settings_of(image, topic).cloned();
+    }
+
+    let former = |key| image.configs.copies().get(&own_settings::former_mask_name(key, topic));
+    let mut settings = ConfigMap::from([(MASKED_TAGS.to_owned(), former(MASKED_TAGS)?.clone())]);
+    // The details of the mask are gone, so a topic that had any shows nothing.
+    if former(EXCEPT).is_some() || former(own_settings::HIDDEN_KEYS).is_some() {
+        settings.insert(EXCEPT.to_owned(), "none".to_owned());
+    }
+    Some(settings)
+}
+
+/// Whether any topic has masked tags, or had some when it was deleted.
+pub fn any_was_masked(image: &Image) -> bool {
+    masked_topics(image).next().is_some()
+        || image.configs.copies().keys().any(|name| own_settings::is_former_mask(name))
+}
+
+/// The value of [`LETTER_PSEUDONYMS`] for a copy from `topic` that is masked now.
+pub fn pseudonyms_in_copies(image: &Image, topic: &str) -> String {
+    let Some(settings) = settings_of(image, topic) else { return String::new() };
+    let mut items = listed(settings, PSEUDONYM_TAGS);
+    if !listed(settings, KEY_TAG).is_empty() {
+        items.push(WHOLE_KEYS);
+    }
+    items.join(",")
 }
 
 /// Each topic with masked tags, and its settings.

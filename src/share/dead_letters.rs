@@ -353,6 +353,9 @@ async fn try_read_originals(
     });
     let (batches, are_encrypted) = reading.await.ok()??;
 
+    let current_pseudonyms =
+        || masks::pseudonyms_in_copies(&context.image.load(), &letters.name.topic);
+    let pseudonyms = current_pseudonyms();
     let batches = match (context.mask)(letters.id, batches).await {
         // The records' key has a masked tag, and keys cannot be masked. So nothing is copied, and
         // the dead letters only get a header that says so.
@@ -362,11 +365,19 @@ async fn try_read_originals(
         masked => masked.ok()?,
     };
 
+    // After a change of the settings, it is unknown which of them the mask has used.
+    if current_pseudonyms() != pseudonyms {
+        return None;
+    }
+
     // Pick the records that need a dead letter out of the batches, which may mean decompressing.
     let collecting = vltava_runtime::blocking::spawn_blocking(move || {
         collect(&batches, from, &letters_to_collect)
     });
-    let (records, last) = collecting.await.ok()?;
+    let (mut records, last) = collecting.await.ok()?;
+    for original in records.values_mut() {
+        original.pseudonyms.clone_from(&pseudonyms);
+    }
     Some(Originals { records, last, are_encrypted })
 }
 

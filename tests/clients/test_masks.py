@@ -14,6 +14,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, KafkaError, KafkaException, ShareConsumer
 
 from support.access import Console
+from support.dead_letters import write_letter
 from support.masked_site import PERSON, SECRET, TAGGED, MaskedSite, person
 from support.messages import Connection
 from support.node import stored_records, until
@@ -163,6 +164,29 @@ def test_share_groups_and_their_dead_letters_are_masked(site: MaskedSite) -> Non
         until("the dead letters arrive", lambda queue=queue: queue.state() and queue.offset(LATEST) >= 5)  # type: ignore[misc]
         assert sorted(queue.read()) == people(schema_id, 5, "")
         assert site.batches_as("ann", queue.name, 5).count(b"vltava.masked") == 5
+
+
+def test_a_mask_covers_older_dead_letters_and_outlives_their_topic(site: MaskedSite) -> None:
+    for name in ("early", "dlq.early"):
+        site.run("topics", "--create", "--topic", name, "--replica-assignment", "1")
+        site.topic(name).until_led_by(1)
+    schema_id, producer = site.add_schema("early-value", TAGGED), site.producer()
+    write_letter(producer, "dlq.early", "early-0@0", person(schema_id, 0))
+    write_letter(producer, "dlq.early", "open-0@0", "from another topic")
+    assert producer.flush(60) == 0
+    assert SECRET.encode() in site.batches_as("bob", "dlq.early", 2)
+
+    for change in ("configs --alter --topic early --add-config masked.tags=PII", "topics --delete --topic early"):
+        site.run(*change.split())
+        until("the letter is masked", lambda: person(schema_id, 0, "") in site.batches_as("bob", "dlq.early", 2))
+        assert b"from another topic" in site.batches_as("bob", "dlq.early", 2)
+        assert SECRET.encode() in site.batches_as("ann", "dlq.early", 2)
+
+
+def test_the_cluster_keeps_an_acl_while_a_topic_is_masked(site: MaskedSite) -> None:
+    site.masked("closed")
+    with pytest.raises(Refused, match="Keep an ACL on the cluster"):
+        site.run("acls", "--remove", "--force", "--cluster")
 
 
 def test_rest_and_the_console_show_and_find_only_with_the_right(site: MaskedSite) -> None:

@@ -17,6 +17,7 @@ from confluent_kafka.serialization import SerializationContext
 from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from cryptography.hazmat.primitives.cmac import CMAC
 
+from support.dead_letters import write_letter
 from support.masked_site import SECRET, MaskedSite, person
 from support.node import stored_records, until, write_properties
 from support.topic_kinds import Refused
@@ -143,6 +144,17 @@ def test_pseudonyms_need_the_right_secret_and_a_standby_hides_as_much(sites: lis
         assert first.key() == tombstone.key() == pseudonym(b"x") and tombstone.value() is None
         assert first.value()[5:].strip(b"\0") == b"\x48" + pseudonym(SECRET.encode())
         assert first.headers() == tombstone.headers() == [("vltava.masked", b"record")]
+
+    # One dead letter is older than the pseudonyms, and the other has them already.
+    eu.do("topics --create --topic dlq.people")
+    [masked, _], producer = eu.messages("bob", "people", 2), eu.producer()
+    write_letter(producer, "dlq.people", "people-0@0", record, b"x")
+    write_letter(producer, "dlq.people", "people-0@0", masked.value(), masked.key(), pseudonyms="PII,/key")
+    assert producer.flush(60) == 0
+    for letter in eu.messages("bob", "dlq.people", 2):
+        assert (letter.key(), letter.value()) == (masked.key(), masked.value())
+        assert ("__dlq.errors.topic", b"people") in letter.headers()
+
     hub.give_secret("pepper", bytes(32))
     until("another secret is not used", lambda: hub.fetch_as("bob", "copy.people")["error_code"] == WITHHELD)
     with pytest.raises(Refused, match="would get the real keys"):

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use super::dependencies::{DeadLetterRange, DeadLetters};
+use vltava_metadata::masks::LETTER_PSEUDONYMS;
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::{BatchBuilder, CopiedHeaders, Record, RecordHeader};
@@ -28,6 +29,8 @@ pub struct Original {
     pub headers: CopiedHeaders,
     /// Whether nothing is copied, because the record cannot be masked.
     pub is_unmaskable: bool,
+    /// The list of what the mask has replaced by pseudonyms.
+    pub pseudonyms: String,
 }
 
 impl Original {
@@ -37,19 +40,30 @@ impl Original {
             key: record.key.map(Bytes::copy_from_slice),
             value: record.value.map(Bytes::copy_from_slice),
             headers: record.headers.to_copy(),
-            is_unmaskable: false,
+            ..Self::default()
         }
     }
 
     fn len(&self) -> usize {
         let content: usize = [&self.key, &self.value].into_iter().flatten().map(Bytes::len).sum();
         let mark = if self.is_unmaskable { MASKED.len() + "value".len() } else { 0 };
-        content + self.headers.size_in_bytes() + mark
+        let note =
+            self.pseudonyms_header().map_or(0, |header| header.key.len() + self.pseudonyms.len());
+        content + self.headers.size_in_bytes() + mark + note
     }
 
     /// The headers that the record's dead letter gets besides the broker's.
     fn headers(&self) -> impl Iterator<Item = RecordHeader<'_>> {
-        self.headers.headers().chain(self.is_unmaskable.then_some(UNMASKABLE))
+        let copied =
+            self.headers.headers().filter(|header| header.key != LETTER_PSEUDONYMS.as_bytes());
+        copied.chain(self.is_unmaskable.then_some(UNMASKABLE)).chain(self.pseudonyms_header())
+    }
+
+    /// The header that keeps a later mask from replacing the pseudonyms once more.
+    fn pseudonyms_header(&self) -> Option<RecordHeader<'_>> {
+        let value = Some(self.pseudonyms.as_bytes());
+        (!self.pseudonyms.is_empty())
+            .then_some(RecordHeader { key: LETTER_PSEUDONYMS.as_bytes(), value })
     }
 }
 
@@ -154,6 +168,19 @@ mod tests {
         let headers: Vec<_> = letter.headers().collect();
         assert_eq!(headers[0], header("__dlq.errors.topic", Some("orders")));
         assert_eq!(headers[6..], kept);
+    }
+
+    #[test]
+    fn only_the_broker_says_what_is_a_pseudonym() {
+        let claim = RecordHeader { key: LETTER_PSEUDONYMS.as_bytes(), value: Some(b"PII") };
+        let mut batch = BatchBuilder::new();
+        batch.append_with_headers(0, None, Some(b"v"), [claim].into_iter());
+        let original = Original { pseudonyms: "ID".to_owned(), ..first_record(&batch.build()) };
+
+        let (batch, _) = letters().batch(7..=7, &BTreeMap::from([(7, original)]), 0, 1_000);
+        let letter = first_record(&batch);
+        let claims = letter.headers.headers().filter(|header| header.key == claim.key);
+        assert_eq!(Vec::from_iter(claims), [RecordHeader { value: Some(b"ID"), ..claim }]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::fetch_read::{Limits, Read};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
-use crate::api::masks::{self, Bounds, Mask, UNPACKED_BYTES_MAX};
+use crate::api::masks::{self, Bounds, Mask, UNPACKED_BYTES_MAX, letters};
 use crate::api::permissions::{self, Permission};
 use vltava_client::consumer::gap;
 use vltava_log::view::{PlacedBatch, RecordsSlice, slices_of};
@@ -62,6 +62,10 @@ impl Cleared<Vec<Read>> {
 /// One reader's masks for one response.
 pub(super) struct ReaderMasks<'a> {
     pub(super) call: &'a Call,
+    /// What the reader needs on a tag to see its fields.
+    permission: &'a Permission,
+    /// Whether any of the topics may have dead letters from a masked topic.
+    has_queue: bool,
     /// The mask of each topic that has masked tags; `Ok(None)` if the reader may see all its
     /// fields.
     masks: BTreeMap<TopicId, Result<Option<Arc<Mask>>, ErrorCode>>,
@@ -73,10 +77,11 @@ impl<'a> ReaderMasks<'a> {
     /// Checks the reader's `permission` on the masked tags of `topics`.
     pub(super) async fn new(
         call: &'a Call,
-        permission: &Permission,
+        permission: &'a Permission,
         topics: impl Iterator<Item = TopicId>,
     ) -> Self {
         let mut topic_masks = BTreeMap::new();
+        let mut has_queue = false;
         let mut previous = None;
         for id in topics {
             // The partitions of a topic usually follow each other, so this skips most look-ups.
@@ -85,13 +90,14 @@ impl<'a> ReaderMasks<'a> {
             }
             previous = Some(id);
 
+            has_queue |= letters::may_need_masks(&call.context.image.load(), id);
             let is_needed = !topic_masks.contains_key(&id)
                 && !masks::has_no_masks(&call.context.image.load(), id);
             if is_needed {
                 topic_masks.insert(id, Box::pin(call.mask_for(permission, id)).await);
             }
         }
-        Self { call, masks: topic_masks, unpacked_left: UNPACKED_BYTES_MAX }
+        Self { call, permission, has_queue, masks: topic_masks, unpacked_left: UNPACKED_BYTES_MAX }
     }
 
     /// Masks the records in `read`, if their topic needs that for this reader.
@@ -113,6 +119,20 @@ impl<'a> ReaderMasks<'a> {
             return Ok(Cleared(&*read));
         }
         let context = &self.call.context;
+        if self.has_queue && letters::may_need_masks(&context.image.load(), id.topic_id) {
+            let slices = std::mem::take(&mut read.slices);
+            if self.unpacked_left == 0 {
+                return Err(masks::WITHHELD);
+            }
+            let bounds = Bounds { bytes_max, unpacked_max: self.unpacked_left, offsets_max };
+            let served =
+                Box::pin(letters::mask(self.call, self.permission, id, slices, bounds)).await?;
+            // The queue may have a mask of its own, which must still get its first batch.
+            let left = self.unpacked_left.saturating_sub(served.unpacked);
+            self.unpacked_left = left.max(usize::from(self.masks.contains_key(&id.topic_id)));
+            read.slices = vec![RecordsSlice::in_memory(served.batches)];
+        }
+
         // `masks` has the result of the permission checks for each topic: its mask, `None` if the
         // reader may see all fields, or an error. After `WITHHELD`, clients retry.
         let mask = match self.masks.get(&id.topic_id) {
@@ -165,7 +185,7 @@ pub(super) async fn mask_all(
 
     let topics = reads.iter().filter(|read| !read.slices.is_empty()).map(|read| read.topic);
     let mut reader_masks = ReaderMasks::new(call, &permissions::FETCH_TAG, topics).await;
-    if reader_masks.masks.is_empty() {
+    if reader_masks.masks.is_empty() && !reader_masks.has_queue {
         return Cleared(reads);
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::details::MaskRules;
+use super::letters::HEADER_PREFIX;
 use super::{UNPACKED_BYTES_MAX, WITHHELD};
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::header::MASKED;
@@ -246,10 +247,27 @@ impl Work<'_, '_> {
             return Err(ApiError::new(ErrorCode::MessageTooLarge, why));
         }
 
+        if self.rules.letters.as_ref().is_some_and(|letters| !letters.has(record)) {
+            builder.append_record(record);
+            return Ok(());
+        }
+        // A letter that cannot be masked must not keep readers from those of other topics. So it
+        // loses its copy instead.
+        let is_letter = self.rules.letters.is_some();
+
         // The headers in which the record may carry the schema ids of its key and its value.
         let ids = HeaderIds::read(record);
-        let is_key_changed = self.mask_key(record, ids.key, ids.has_earlier)?;
-        let masked = self.mask_value(record, ids.value, ids.has_earlier);
+        let is_key_changed = match self.mask_key(record, ids.key, ids.has_earlier) {
+            Err(_) if is_letter => {
+                self.append_without_copy(record, builder);
+                return Ok(());
+            }
+            is_changed => is_changed?,
+        };
+        let masked = match self.mask_value(record, ids.value, ids.has_earlier) {
+            Masked::Withheld if is_letter => Masked::Emptied,
+            masked => masked,
+        };
 
         // If the topic lists the headers that may be shown, every record counts as changed.
         // Otherwise the mark would reveal whether a record had an unlisted header.
@@ -281,6 +299,15 @@ impl Work<'_, '_> {
         builder.append_changed(record, [key, value], &headers);
         self.is_changed = true;
         Ok(())
+    }
+
+    /// Appends a dead letter with only the broker's headers and the mark.
+    fn append_without_copy(&mut self, letter: &Record<'_>, builder: &mut BatchBuilder) {
+        let mark = RecordHeader { key: MASKED.as_bytes(), value: Some(b"record,value") };
+        let brokers = letter.headers.filter(|header| header.key.starts_with(HEADER_PREFIX));
+        let headers: SmallVec<[RecordHeader<'_>; 8]> = brokers.chain([mark]).collect();
+        builder.append_changed(letter, [None, Some(&[][..])], &headers);
+        self.is_changed = true;
     }
 
     /// Masks the record's value. If the result is `Changed`, the new value is in `self.value`.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::letters::{self, Selection};
 use crate::api::context::Context;
 use vltava_client::admin::settings::alter_request;
 use vltava_metadata::configs::ConfigMap;
@@ -36,6 +37,8 @@ pub(super) struct MaskRules {
     pub(super) headers: Approval,
     /// Whether a value that cannot be masked yet is served empty, and marked so that the reader can wait for it.
     pub(super) marks_withheld: bool,
+    /// The dead letters to mask, if the other records are to stay as they are.
+    pub(super) letters: Option<Selection>,
 }
 
 impl MaskRules {
@@ -78,6 +81,7 @@ impl MaskRules {
             key_tag: pseudonym_tags.iter().position(|tag| Some(*tag) == whole_key_tag),
             // The caller sets this for the writer of a table.
             marks_withheld: false,
+            letters: None,
             are_keys_numbers: listed(settings, KEY_TYPE) == ["long"],
             headers: shown.for_field("header"),
         })
@@ -85,6 +89,9 @@ impl MaskRules {
 
     /// Whether the reader gets the header `name` of a record whose key or headers are masked.
     pub(super) fn shows_header(&self, name: &[u8]) -> bool {
+        if self.letters.is_some() && name.starts_with(letters::HEADER_PREFIX) {
+            return true;
+        }
         // The pseudonym of a whole key has no schema.
         if name == KEY_HEADER.as_bytes() {
             return self.key_tag.is_none();

@@ -9,7 +9,8 @@
 //!
 //! `vltava_registry` masks one value. `origins` says which records have the schema ids of a mirror's source. `guards`
 //! has the checks of requests that could uncover fields. `waits` shows where readers get nothing. `details` has
-//! the secret of pseudonyms, and the list of what may be shown.
+//! the secret of pseudonyms, and the list of what may be shown. `letters` masks the dead letters that are
+//! older than a mask.
 //!
 //! # Invariants
 //!
@@ -21,6 +22,7 @@
 mod batches;
 mod details;
 pub(super) mod guards;
+pub(super) mod letters;
 mod origins;
 mod waits;
 
@@ -80,6 +82,8 @@ pub(super) struct Mask {
     /// Whether the reader waits for a missing schema itself, and gives up after some time. The
     /// writer of a table does.
     reader_awaits_schemas: bool,
+    /// The dead letters to mask, if the batches are those of a queue, and not of `topic`.
+    letters: Option<letters::Selection>,
 }
 
 /// Masked batches.
@@ -117,18 +121,13 @@ impl Call {
         self.may(permission, &tag_resource(tag, topic))
     }
 
-    /// Checks the caller's `permission` to read each masked tag of a topic. Returns the mask for the
-    /// tags that it may not read, or `None` if there are none. Fails if the topic has just been
-    /// deleted.
-    pub(super) async fn mask_for(
+    /// The masked tags in the `settings` of `topic` for which the caller lacks the `permission`.
+    async fn hidden_tags(
         &self,
         permission: &Permission,
-        id: TopicId,
-    ) -> Result<Option<Arc<Mask>>, ErrorCode> {
-        let image = self.context.image();
-        let topic = image.topics.name(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        let Some(settings) = masks::settings_of(&image, topic) else { return Ok(None) };
-
+        topic: &str,
+        settings: &ConfigMap,
+    ) -> Vec<String> {
         let mut hidden = Vec::new();
         for tag in masks::tags_in(settings) {
             // The caller may claim to be a broker that copies the topic into an Iceberg table. It
@@ -144,6 +143,22 @@ impl Call {
                 hidden.push(tag.to_owned());
             }
         }
+        hidden
+    }
+
+    /// Checks the caller's `permission` to read each masked tag of a topic. Returns the mask for the
+    /// tags that it may not read, or `None` if there are none. Fails if the topic has just been
+    /// deleted.
+    pub(super) async fn mask_for(
+        &self,
+        permission: &Permission,
+        id: TopicId,
+    ) -> Result<Option<Arc<Mask>>, ErrorCode> {
+        let image = self.context.image();
+        let topic = image.topics.name(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let Some(settings) = masks::settings_of(&image, topic) else { return Ok(None) };
+
+        let hidden = self.hidden_tags(permission, topic, settings).await;
         if hidden.is_empty() {
             return Ok(None);
         }
@@ -201,6 +216,7 @@ impl Mask {
             strategies,
             source,
             reader_awaits_schemas: false,
+            letters: None,
         }
     }
 
@@ -294,7 +310,10 @@ impl Mask {
         // A reader that awaits schemas itself gives up after some time. It must not give up on a
         // mirrored topic, whose source cluster may still tell the schema after a long outage.
         let marks_withheld = self.reader_awaits_schemas && self.source.is_none();
-        Ok(MaskRules { marks_withheld, ..rules })
+        let letters = self.letters.clone();
+        let has_replaced_keys = letters.as_ref().is_some_and(letters::Selection::has_replaced_keys);
+        let key_tag = if has_replaced_keys { None } else { rules.key_tag };
+        Ok(MaskRules { marks_withheld, letters, key_tag, ..rules })
     }
 
     /// Loads the batches within `bounds` and masks them. Waits for the disk, and may parse schemas,
@@ -314,10 +333,11 @@ impl Mask {
         // The strategies derive the schema registry's subjects for keys and for values.
         let [key_strategy, value_strategy] = self.strategies;
         let has_pseudonyms_or_lists = self.details.is_some();
+        let hidden = self.tags_to_mask();
         let topic = MaskedTopic {
             name: &self.topic,
             details: has_pseudonyms_or_lists.then_some(&rules.fields),
-            hidden: &self.hidden,
+            hidden: &hidden,
             key_strategy,
             value_strategy,
         };
