@@ -18,7 +18,7 @@ use crate::image::Image;
 use crate::topics::TopicImage;
 use vltava_protocol::extensions::setting::MIRROR;
 use vltava_protocol::mirrors::link::Link;
-use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
+use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Point, Stored};
 use vltava_protocol::types::{Offset, PartitionId, TopicId, TopicIdPartition};
 
 /// The producer ids of a linked cluster begin at a random number above this one, so that no two clusters share any.
@@ -166,8 +166,8 @@ pub(crate) fn any_mirrored(image: &Image) -> Option<&str> {
     ids.filter_map(|id| Some(&*image.topics.by_id(id)?.name)).find(|name| is_mirrored(image, name))
 }
 
-/// The end offsets of the mirrored records in a topic's partitions; none unless its mirror is stopped.
-pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
+/// The ends of the mirrored records in a topic's partitions; none unless its mirror is stopped.
+pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Point>> {
     let topic = image.topics.by_name(topic)?;
     if mirror_of(image, topic.id)?.phase != Phase::Stopped {
         return None;
@@ -175,7 +175,7 @@ pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId,
 
     let ends = all_stored(image, topic)
         .into_iter()
-        .filter_map(|(partition, stored)| Some((partition, stored.stop?.at.offset)));
+        .filter_map(|(partition, stored)| Some((partition, stored.stop?.at)));
     Some(ends.collect())
 }
 

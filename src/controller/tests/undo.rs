@@ -6,13 +6,15 @@ use super::switches::{
 };
 use super::{Cluster, set_config};
 use crate::copies;
+use crate::mirrors::entry_record;
 use vltava_client::admin::topics;
 use vltava_metadata::configs::ResourceType;
-use vltava_metadata::mirrors;
+use vltava_metadata::{mirrors, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{SWITCH, TOPIC};
 use vltava_protocol::extensions::setting::UNDO_SOURCE;
 use vltava_protocol::json::encode;
+use vltava_protocol::mirrors::state::Mirror;
 use vltava_protocol::mirrors::switch::Stage::{Left, Opening};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::undo::{Source, WINDOW};
@@ -104,7 +106,7 @@ fn a_former_mirror_returns_with_the_end_of_its_mirrored_records() {
 
     let id = restore(cluster, ID, "t");
     assert_eq!(mirrors::mirror_of(cluster.machine.image(), id), mirror);
-    assert_eq!(mirrors::mirrored_ends(cluster.machine.image(), "t"), Some([(0, 9)].into()));
+    assert_eq!(mirrors::mirrored_ends(cluster.machine.image(), "t").unwrap()[&0].offset, 9);
 
     let other = restore(cluster, ID, "other");
     assert!(!has_mirror_entries(cluster, other));
@@ -150,4 +152,31 @@ fn a_topic_returns_although_a_later_default_conflicts_with_its_settings() {
     let topic = "old".to_owned();
     let source = Source { topic, topic_id: id, epoch: 1_000, ends: vec![9], ..Source::default() };
     assert_ne!(create(&mut cluster, "old", Some(source)), id);
+}
+
+#[test]
+fn a_new_mirror_does_not_take_the_id_of_a_deleted_topic_that_may_return() {
+    let cluster = &mut linked();
+    set_window(cluster, "1000");
+    delete(cluster, "t");
+    cluster.send(cluster.heartbeat(1), 1);
+    // After a snapshot of the metadata, only the entry for undo tells of a deletion.
+    let deleted_id = TopicId::from_bytes([8; 16]);
+    let act = cluster.machine.image().configs.copies()[&undo::topic_key(ID)].clone();
+    cluster.take(vec![entry_record(undo::topic_key(deleted_id), Some(act))]);
+
+    let plan = Mirror { link: "east".to_owned(), ..Mirror::default() }.encode();
+    let mut takes_id = |name: &str, id: TopicId| {
+        let text = id.to_string();
+        let entries = [
+            ("plan", plan.as_str()),
+            ("partitions", "1"),
+            ("replication.factor", "1"),
+            ("new.id", text.as_str()),
+        ];
+        assert_eq!(ask(cluster, (TOPIC, name), "start", &entries), ErrorCode::None);
+        cluster.machine.image().topics.id(name) == Some(id)
+    };
+    assert!(takes_id("unused", TopicId::from_bytes([9; 16])));
+    assert!(!takes_id("used", deleted_id));
 }

@@ -480,6 +480,14 @@ impl PartitionView {
         self.epochs.read().clone()
     }
 
+    /// The offset at which the first leader epoch above `epoch` begins.
+    pub fn start_of_epochs_after(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let epochs = self.epochs.read();
+        let entries = epochs.entries();
+        let later = entries.get(entries.partition_point(|entry| entry.epoch <= epoch))?;
+        Some(later.start_offset)
+    }
+
     /// The newest leader epoch: that of a leader that has not written yet, or that of the last records.
     pub fn latest_epoch(&self) -> Option<EpochEntry> {
         self.unwritten_epoch().or_else(|| self.epochs.read().latest())

@@ -10,7 +10,9 @@ use super::machine::Limits;
 use crate::remote_log::SYSTEM_IS_OFF;
 use vltava_config::{Compression, Config, LogConfig, TimestampType};
 use vltava_log::settings::{LogSettings, TierSettings};
+use vltava_log::view::PartitionView;
 use vltava_metadata::own_settings::NO_MASTER_KEY;
+use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{Millis, Offset, PartitionId, REMOTE_LOG_TOPIC, is_internal_topic};
 use vltava_protocol::wire::compression::{self, Codec};
 use vltava_protocol::wire::records;
@@ -30,11 +32,23 @@ pub struct ReplicaSettings {
     pub is_fenced: bool,
     /// Whether a planned switch has brought the topic here, so that the producers of its mirrored records go on.
     pub is_switched: bool,
-    /// After the stop of a mirror: the offsets at which the partitions' own records begin.
-    pub mirrored_ends: Option<Arc<BTreeMap<PartitionId, Offset>>>,
+    /// After the stop of a mirror: where the mirrored records of each partition ended then.
+    pub mirrored_ends: Option<Arc<BTreeMap<PartitionId, Point>>>,
 }
 
 impl ReplicaSettings {
+    /// After the stop of a mirror: the offset at which the own records of `partition` begin. An
+    /// unclean election may have lost mirrored records since the stop, so the log's epochs count too.
+    pub(super) fn mirrored_end(
+        &self,
+        partition: PartitionId,
+        view: &PartitionView,
+    ) -> Option<Offset> {
+        let stopped_at = self.mirrored_ends.as_ref()?.get(&partition)?;
+        let own_start = view.start_of_epochs_after(stopped_at.epoch);
+        Some(own_start.map_or(stopped_at.offset, |start| start.min(stopped_at.offset)))
+    }
+
     /// The settings of a topic on this node.
     pub(crate) fn new(config: Arc<LogConfig>, broker: &Config) -> Self {
         let log = Arc::new(log_settings(&config, broker));

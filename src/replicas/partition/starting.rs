@@ -258,10 +258,9 @@ fn cut_untrusted_records(
 fn cut_at_lost_tail(replica: &Replica, log: &mut Log, now: Millis) -> Result<(), Error> {
     let settings = replica.settings();
     // A mirror has a gap where its source had deleted records.
-    let mirrored_end =
-        settings.mirrored_ends.as_ref().and_then(|ends| ends.get(&replica.id.partition));
+    let mirrored_end = settings.mirrored_end(replica.id.partition, log.view());
     let is_lost =
-        |gap: &Offset| !settings.is_mirrored && mirrored_end.is_none_or(|from| gap >= from);
+        |gap: &Offset| !settings.is_mirrored && mirrored_end.is_none_or(|from| *gap >= from);
     let Some(gap) = log.lost_tail().filter(is_lost) else { return Ok(()) };
 
     match replica

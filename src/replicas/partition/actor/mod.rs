@@ -355,11 +355,10 @@ fn append_group(
 /// topic is still mirrored, and whether it is fenced.
 fn prepare_mirror(replica: &Replica, log: &mut Log) -> (bool, bool) {
     let settings = replica.settings();
-    let ends = settings.mirrored_ends.as_ref();
-    if let Some(end) = ends.and_then(|ends| ends.get(&replica.id.partition))
+    if let Some(end) = settings.mirrored_end(replica.id.partition, log.view())
         && let (true, epoch) = log.view().leadership()
     {
-        log.forget_producers_before(if settings.is_switched { 0 } else { *end }, epoch);
+        log.forget_producers_before(if settings.is_switched { 0 } else { end }, epoch);
     }
     (settings.is_mirrored, settings.is_fenced)
 }

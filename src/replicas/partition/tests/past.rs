@@ -114,7 +114,27 @@ fn a_replica_learns_the_end_of_a_mirror_that_it_has_never_seen_running() {
         for (image, end) in [(ordinary, None), (once, Some(5)), (twice, Some(9))] {
             handle.ask(ImageChanged(Arc::new(image))).await.unwrap();
             let settings = table.get(&replica().id).unwrap().settings();
-            assert_eq!(settings.mirrored_ends.as_ref().map(|ends| ends[&0]), end);
+            assert_eq!(settings.mirrored_ends.as_ref().map(|ends| ends[&0].offset), end);
         }
+    });
+}
+
+#[test]
+fn own_records_begin_before_the_end_of_a_stopped_mirror_whose_last_records_were_lost() {
+    System::new().block_on(async {
+        let image = stopped(&changed(&replica(), |_| {}), 0, 9);
+        let (found, _top) = started(new_logs(), image, &replica()).await;
+        let settings = Arc::clone(&*found.settings());
+        let ends = found.with_log(move |log| {
+            [0, 0, 1].map(|epoch| {
+                let offset = log.log_end_offset();
+                let mut batch =
+                    BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
+                batch.append(NOW, None, Some(b"value"));
+                log.append_as_follower(&batch.build(), epoch, NOW).unwrap();
+                settings.mirrored_end(0, log.view())
+            })
+        });
+        assert_eq!(ends.await.unwrap(), [Some(9), Some(9), Some(2)]);
     });
 }
