@@ -1,5 +1,5 @@
 //! Copies ACLs and quotas from the cluster that this one mirrors, the *source*. A copy is removed
-//! when its original is gone (`origins`).
+//! when its original is gone (`origins`), unless a topic needs it whose mirror has stopped (`stopped`).
 //!
 //! A *grant* is an ALLOW ACL, and a *denial* a DENY ACL. A *group* is a group of users here, not of
 //! consumers. Unlike Kafka, Vltava can apply an ACL to the members of a group or role, and it
@@ -8,17 +8,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::stopped::LinkTopics;
 use super::{BATCH, Ended, Round, RoundReason, at_source, in_this_cluster, machine};
 use vltava_client::admin::acls;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::settings::{self, BROKER};
 use vltava_client::{ClientError, Cluster};
+use vltava_metadata::mirrors;
 use vltava_metadata::quotas::{QuotaEntity, QuotaMap};
 use vltava_protocol::acl::Acl;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::fingerprint;
+use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::principal::{ROLE, is_group_or_role};
 
 const DENY: i8 = 2;
@@ -122,38 +125,83 @@ fn encode_acl(acl: &Acl) -> String {
     encode(&(acl.codes(), [&acl.resource_name, &acl.principal, &acl.host]))
 }
 
+fn fingerprint_of(acl: &Acl) -> String {
+    fingerprint(encode_acl(acl).as_bytes())
+}
+
+/// The link's topics, divided by whether they take writes here, or are about to.
+fn link_topics(round: &Round<'_>) -> LinkTopics {
+    let image = round.context.image();
+    let mut topics = LinkTopics::default();
+    for (topic, mirror) in mirrors::mirrors(&image) {
+        if mirror.link != round.link.name {
+            continue;
+        }
+        let is_stopped = matches!(mirror.phase, Phase::Sealing | Phase::Stopped);
+        let names = if is_stopped { &mut topics.stopped } else { &mut topics.running };
+        names.insert(topic.name.to_string());
+    }
+    topics
+}
+
 /// Copies the source's ACLs that the link's filter selects, and removes the copies whose original
 /// is gone. The order of the changes makes sure that this cluster never allows more than the
 /// source.
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
     let SourceAcls { wanted, ineffective_denials, applies_user_groups } =
         read_source_acls(round).await.map_err(at_source)?;
+    // Every grant is compared with every denial that will not hold here.
+    if wanted.len().saturating_mul(ineffective_denials.len()) > PAIRS_MAX {
+        return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
+    }
+    let lost_denial = |grant: &Acl| {
+        ineffective_denials
+            .iter()
+            .find(|denial| machine::narrows(denial, grant, applies_user_groups))
+    };
+
     let image = round.context.image();
+    let all_here: Vec<_> = image.acls.by_id().values().map(|acl| Acl::clone(acl)).collect();
     let filter = round.link.filter("acls");
-    let ours = image
-        .acls
-        .by_id()
-        .values()
-        .filter(|acl| machine::is_acl_wanted(acl, &filter))
-        .map(|acl| Acl::clone(acl))
+    let ours =
+        all_here.iter().filter(|acl| machine::is_acl_wanted(acl, &filter)).cloned().collect();
+    let recorded = round.recorded(Part::Acls);
+    let was_copied = |acl: &Acl| recorded.contains(&fingerprint_of(acl));
+    // A denial may come later than the grant that it restricts, which has then been copied.
+    let too_wide: Vec<_> = wanted
+        .iter()
+        .filter(|acl| acl.permission_type != DENY && lost_denial(acl).is_some())
+        .filter(|grant| image.acls.contains(grant) && was_copied(grant))
+        .cloned()
         .collect();
 
     // `missing` are the ACLs to copy, and `gone` the copies whose original no longer exists.
-    let (missing, gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
+    let (mut missing, mut gone) = differences(round, Part::Acls, wanted, ours, encode_acl).await?;
+    gone.extend(too_wide);
+    let topics = link_topics(round);
+    let client_grants = topics.client_grants(&all_here);
+    gone.retain(|acl| !topics.has_taken_over(acl, &client_grants));
+    // Do not bring back a grant that was revoked in the cluster that serves its topics.
+    missing.retain(|acl| {
+        acl.permission_type == DENY
+            || !was_copied(acl)
+            || !topics.has_taken_over(acl, &client_grants)
+    });
+    keep_for_stopped_topics(round, &topics, &gone).await?;
+
     let (lifted_denials, revoked_grants): (Vec<_>, Vec<_>) =
         gone.into_iter().partition(|acl| acl.permission_type == DENY);
     let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
 
-    // Creates DENY ACLs first: an ALLOW without the DENY that narrows it would allow more than the source does.
+    // The changes that allow less come first: an ALLOW without the DENY that narrows it would allow
+    // more than the source does.
     create_acls(round, &denials).await?;
+    delete_acls(round, &revoked_grants).await?;
     if round.outcome.problem.is_some() {
         // A denial may be missing, so nothing else is changed in this round.
         return Ok(());
     }
-
-    // For the same reason, grants are removed before denials.
-    delete_acls(round, &revoked_grants).await?;
 
     // The remaining changes allow more than before, so one broker's word is not enough for them.
     if !is_confirmed(round, &grants, &lifted_denials).await? {
@@ -161,21 +209,33 @@ pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
     }
     delete_acls(round, &lifted_denials).await?;
 
-    // Hold back each grant that the source restricts by a denial that will not hold here. Every
-    // grant is compared with every such denial, so the number of pairs is limited.
-    if grants.len().saturating_mul(ineffective_denials.len()) > PAIRS_MAX {
-        return Err("The ACL filter excludes too many of the source's DENY entries.".to_owned());
-    }
+    // Hold back each grant that the source restricts by a denial that will not hold here.
     grants.retain(|grant| {
-        let denial = ineffective_denials
-            .iter()
-            .find(|denial| machine::narrows(denial, grant, applies_user_groups));
+        let denial = lost_denial(grant);
         if let Some(denial) = denial {
             round.fail(&grant.resource_name, why_held_back(denial, applies_user_groups));
         }
         denial.is_none()
     });
     create_acls(round, &grants).await
+}
+
+/// Gives the stopped topics ACLs of their own, in the place of the wider ones that are `gone`.
+async fn keep_for_stopped_topics(
+    round: &mut Round<'_>,
+    topics: &LinkTopics,
+    gone: &[Acl],
+) -> Ended {
+    let image = round.context.image();
+    let all: BTreeSet<_> = gone.iter().flat_map(|acl| topics.replacements(acl)).collect();
+    let new: Vec<_> = all.into_iter().filter(|acl| !image.acls.contains(acl)).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+
+    // As copies, they are removed if their topic is mirrored again.
+    round.record_derived(Part::Acls, &Vec::from_iter(new.iter().map(fingerprint_of))).await?;
+    create_acls(round, &new).await
 }
 
 /// Whether every broker of the source has the new `grants`, and lacks the `lifted_denials`.
@@ -267,7 +327,11 @@ pub(super) async fn copy_quotas(round: &mut Round<'_>) -> Ended {
     let entities: BTreeSet<_> = theirs.iter().map(|(entity, ..)| entity).collect();
     round.outcome.seen = entities.len() as u64;
 
-    let (missing, gone) = differences(round, Part::Quotas, theirs, ours, encode).await?;
+    let (missing, mut gone) = differences(round, Part::Quotas, theirs, ours, encode).await?;
+    // The clients of a stopped topic keep their limits when the old cluster is cleared.
+    if !link_topics(round).stopped.is_empty() {
+        gone.clear();
+    }
     let changes: Vec<_> = machine::quota_changes(missing, gone)
         .into_iter()
         .map(|(entity, values)| Quota {

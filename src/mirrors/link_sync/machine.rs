@@ -13,7 +13,7 @@ use vltava_protocol::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 /// The resource types that are synced: topics, groups and transactional ids. Cluster ACLs do not carry over to another
 /// cluster.
 const ACL_TYPES: [i8; 3] = [2, 3, 5];
-const PREFIXED: i8 = 4;
+pub(super) const PREFIXED: i8 = 4;
 /// The ACL operation All, and the operations that others imply: Describe and DescribeConfigs.
 const ALL: i8 = 2;
 const IMPLIED: [i8; 2] = [8, 10];
@@ -158,13 +158,17 @@ pub(super) fn narrows(denial: &Acl, grant: &Acl, has_groups: bool) -> bool {
         return false;
     }
 
-    let principals_overlap = denial.principal == grant.principal
-        || may_match_anyone(denial, has_groups)
-        || may_match_anyone(grant, has_groups);
     let operations_overlap = denial.operation == grant.operation
         || [denial.operation, grant.operation].contains(&ALL)
         || IMPLIED.contains(&denial.operation);
-    principals_overlap && operations_overlap
+    principals_overlap(denial, grant, has_groups) && operations_overlap
+}
+
+/// Whether two ACLs may apply to the same user.
+pub(super) fn principals_overlap(one: &Acl, other: &Acl, has_groups: bool) -> bool {
+    one.principal == other.principal
+        || may_match_anyone(one, has_groups)
+        || may_match_anyone(other, has_groups)
 }
 
 /// Whether the resource pattern of `wide` matches the resource name of `other`.

@@ -32,6 +32,7 @@ mod masks;
 pub(super) mod origins;
 pub(super) mod owner;
 pub(super) mod schemas;
+mod stopped;
 mod topics;
 pub(super) mod wishes;
 

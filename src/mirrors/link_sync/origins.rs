@@ -17,7 +17,6 @@ use vltava_protocol::mirrors::answers::{MirroredAnswer, OriginsAnswer, Side};
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::{MirroredQuestion, OriginsQuestion, TypedQuestion};
 use vltava_protocol::mirrors::resource_with;
-use vltava_protocol::mirrors::state::Phase;
 
 /// The most entries in one request to the controller.
 const ENTRIES_MAX: usize = 1_000;
@@ -143,14 +142,8 @@ impl Round<'_> {
             }
         }
 
-        // Copies are removed only while no topic of the link has stopped being mirrored. Once a topic
-        // takes writes here, its clients must not lose their rights because the old cluster is cleared.
-        let is_standby = mirrors::mirrors(&image).all(|(_, mirror)| {
-            mirror.link != self.link.name
-                || !matches!(mirror.phase, Phase::Sealing | Phase::Stopped)
-        });
         let sources = mirrors::with_former_sources(&image, &self.link.name, &side.id);
-        let mut gone = if is_standby { removed_since_switch } else { BTreeSet::new() };
+        let mut gone = removed_since_switch;
         for (item, (_, copied_from)) in recorded {
             // Schemas are never removed.
             if part == Part::Schemas || theirs.contains(item) {
@@ -159,13 +152,28 @@ impl Round<'_> {
             if !ours.contains(item) {
                 // Both the original and the copy are gone, so their entry can go too.
                 changes.push((item, None));
-            } else if is_standby && sources.contains(copied_from) {
+            } else if sources.contains(copied_from) {
                 gone.insert(item.to_owned());
             }
         }
 
         self.store(part, &changes).await?;
         Ok([missing, gone])
+    }
+
+    /// The fingerprints of the items that this link has copied, or has meant to copy.
+    pub(super) fn recorded(&self, part: Part) -> BTreeSet<String> {
+        let image = self.context.image();
+        copies_of_link(&image, &self.link.name, part).map(|(item, _)| item.to_owned()).collect()
+    }
+
+    /// Records `items` as copies from the source, which has no such items. So they go as soon as
+    /// nothing keeps them.
+    pub(super) async fn record_derived(&mut self, part: Part, items: &[String]) -> Ended {
+        let id = self.source_side().await?.id;
+        let clusters = format!("{id}\n{id}");
+        let changes = items.iter().map(|item| (item.as_str(), Some(clusters.clone())));
+        self.store(part, &Vec::from_iter(changes)).await
     }
 
     /// Has the controller store the origins of items. An entry without a value is removed.
