@@ -3,17 +3,22 @@
 //! A fetcher copies partitions from one broker of another cluster, the *source*. A [`Job`] is one
 //! such partition, and a [`Halt`] is a reason to interrupt the work on it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 
 use crate::checking::OFFSETS;
 use crate::fetching::Job;
 use crate::leading::Halt;
 use crate::retention::Retention;
+use vltava_client::admin::transactions::producers_request;
 use vltava_client::partition::{NAMED_VERSION_MAX, Target};
 use vltava_client::{ClientError, Connection, fetch, offsets};
+use vltava_log::removals::Removals;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::types::{Millis, Offset};
+use vltava_protocol::extensions::tag;
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::records::{Batch, split};
 
@@ -65,6 +70,57 @@ pub(super) async fn offset(
     } else {
         Err(Halt::Problem(format!("The source returned the invalid offset {}.", answer.offset)))
     }
+}
+
+/// Asks up to which offset a command, such as `delete-records`, has deleted each partition's records.
+/// Only a source that runs Vltava tells, and the other partitions are missing in the result.
+pub(super) async fn ordered_starts(
+    connection: &Connection,
+    jobs: &[&Job],
+) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+    let mut starts = BTreeMap::new();
+    if jobs.is_empty() {
+        return Ok(starts);
+    }
+
+    let mut request = offsets::request(jobs.iter().map(|job| (target(job), offsets::EARLIEST)));
+    // A leader gives the reasons for its log start only to a reader with a replica id.
+    request.replica_id = 0;
+    for topic in connection.ask(&request).await?.topics {
+        for answer in &topic.partitions {
+            if let Some(removals) =
+                answer.unknown_tags.get(tag::REMOVALS).and_then(Removals::decode)
+            {
+                let partition = TopicPartition::new(topic.name.as_str(), answer.partition_index);
+                starts.insert(partition, removals.ordered_start.min(removals.start));
+            }
+        }
+    }
+    Ok(starts)
+}
+
+/// The producers whose transaction has begun before `offset`, and is still open at the source.
+/// `None` if the source cannot tell, as Kafka before 2.8.
+pub(super) async fn open_since_before(
+    connection: &Connection,
+    job: &Job,
+    offset: Offset,
+) -> Result<Option<BTreeSet<i64>>, Halt> {
+    let response = match connection.ask(&producers_request(&[job.source_partition()])).await {
+        Err(ClientError::Unsupported(_)) => return Ok(None),
+        response => response?,
+    };
+    let answer = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first())
+        .ok_or(ErrorCode::UnknownServerError)?;
+    check(answer.error_code)?;
+
+    let producers = answer.active_producers.iter();
+    let open =
+        producers.filter(|producer| (0..offset).contains(&producer.current_txn_start_offset));
+    Ok(Some(open.map(|producer| producer.producer_id).collect()))
 }
 
 /// The retention settings of a topic; none if the source does not report them.

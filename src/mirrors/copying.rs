@@ -8,9 +8,11 @@ use bytes::Bytes;
 use crate::checking::{Flaw, valid_prefix};
 use crate::fetching::Job;
 use crate::leading::{Halt, LedPartition};
+use crate::masked::UNPACKED_MAX;
 use vltava_log::Log;
 use vltava_protocol::mirrors::state::Point;
 use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset};
+use vltava_protocol::wire::records::{Batch, BatchBuilder, RecordsError, empty_batch};
 
 /// How far the leader epoch is raised above the source's, so that not every election there needs a report to the
 /// controller.
@@ -67,16 +69,17 @@ pub(super) fn append(
         Err(Flaw::Permanent(why)) => return Err(led.fail(why)),
     };
 
-    let records = &records.slice(..size);
+    let mut records = records.slice(..size);
     if first.base_offset < end {
         // The source's log may start within a batch (DeleteRecords). An empty log then begins with
-        // the whole batch. Any other log would get overlapping batches, so the partition fails, and
-        // stays so until an operator allows it to be copied again.
+        // the rest of that batch. Any other log would get overlapping batches, so the partition
+        // fails, and stays so until an operator allows it to be copied again.
         if log.log_start_offset() < end || first.last_offset() < end {
             let why = format!("The source's batches do not continue offset {end}.");
             let is_allowed = false;
             return Err(led.require_truncation(Point::NOTHING, &why, is_allowed));
         }
+        records = without_deleted(&records, end)?;
         log.truncate_fully_and_start_at(first.base_offset, now)?;
     }
 
@@ -87,7 +90,7 @@ pub(super) fn append(
     // cluster writes later have higher ones. The append returns `None` if the first batch breaks
     // that rule.
     let highest_epoch = led.leader_epoch - 1;
-    if log.append_as_follower(records, highest_epoch, now)?.is_none() {
+    if log.append_as_follower(&records, highest_epoch, now)?.is_none() {
         let epoch = first.partition_leader_epoch;
         return Err(
             led.fail(format!("The batch at {end} has the epoch {epoch}, above its leader's."))
@@ -95,4 +98,55 @@ pub(super) fn append(
     }
     led.progress.lock().bytes += records.len() as u64;
     Ok(log.log_end_offset())
+}
+
+/// Returns the first batch of `records` without the records before `start`, which the source has
+/// deleted. The batch keeps its offsets, as in a compaction.
+pub(super) fn without_deleted(records: &Bytes, start: Offset) -> Result<Bytes, Halt> {
+    let invalid = |error| Halt::Problem(format!("Invalid records from the source: {error}"));
+    match Batch::parse(records).map_err(invalid)? {
+        Some(batch) if batch.header().base_offset < start => {
+            rest_of(&batch, start).map_err(invalid)
+        }
+        _ => Ok(records.clone()),
+    }
+}
+
+fn rest_of(batch: &Batch<'_>, start: Offset) -> Result<Bytes, RecordsError> {
+    // The new batch gets a valid checksum, which must not cover damage.
+    batch.check_crc()?;
+    let header = batch.header();
+    let mut rest =
+        BatchBuilder::like(header, header.codec()?.into()).last_offset(header.last_offset());
+    let payload = batch.payload(UNPACKED_MAX)?;
+    for record in payload.records() {
+        let record = record?;
+        if record.offset >= start {
+            rest.append_record(&record);
+        }
+    }
+    Ok(if rest.is_empty() { empty_batch(header) } else { rest.build() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_loses_only_the_records_that_the_source_has_deleted() {
+        let mut whole = BatchBuilder::new().base_offset(10).producer(7, 0, 3);
+        (0..4).for_each(|time| whole.append(time, None, Some(b"a")));
+        let whole = whole.build();
+        assert_eq!(without_deleted(&whole, 10).unwrap(), whole);
+
+        let rest = without_deleted(&whole, 12).unwrap();
+        let rest = Batch::parse(&rest).unwrap().unwrap();
+        let payload = rest.payload(usize::MAX).unwrap();
+        assert_eq!(Vec::from_iter(payload.records().map(|it| it.unwrap().offset)), [12, 13]);
+        assert_eq!((rest.header().base_offset, rest.header().base_sequence), (10, 3));
+
+        let mut damaged = whole.to_vec();
+        *damaged.last_mut().unwrap() ^= 1;
+        assert!(without_deleted(&damaged.into(), 12).is_err());
+    }
 }

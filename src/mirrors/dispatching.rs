@@ -14,10 +14,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::actor::join_next_task;
 use crate::fetching::{self, Job, Shared};
+use crate::holding::{self, Holds};
 use crate::leading::{self, Halt, LedPartition};
 use crate::source::{self, Missing};
 use crate::stale_epochs;
 use vltava_client::{Cluster, Security};
+use vltava_metadata::Image;
 use vltava_metadata::masks::MASKED_TAGS;
 use vltava_protocol::mirrors::link::{Link, REFRESH_MS, THROTTLE};
 use vltava_protocol::mirrors::state::Phase;
@@ -166,7 +168,7 @@ impl SourceMetadata {
 
     /// Finds the partition's leader in the source's metadata. Returns that broker's address, and the
     /// job for its fetcher.
-    fn find_leader(&self, led: &LedPartition) -> Result<(String, Job), Halt> {
+    fn find_leader(&self, image: &Image, led: &LedPartition) -> Result<(String, Job), Halt> {
         let metadata = &self.metadata;
         let name = led.source_name();
         let index =
@@ -196,7 +198,8 @@ impl SourceMetadata {
 
         let source_topic = topic.topic_id;
         let source_epoch = partition.leader_epoch;
-        let job = Job { led: led.clone(), source_topic, source_epoch };
+        let stores_in_clear = holding::stores_in_clear(image, led);
+        let job = Job { led: led.clone(), source_topic, source_epoch, stores_in_clear };
         Ok((host_port(&broker.host, broker.port), job))
     }
 }
@@ -239,15 +242,26 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
         copies_tags: link.filter("topic.properties").matches(MASKED_TAGS),
     });
 
+    let mut holds = Holds::new(shared.copies_tags);
     let mut fetchers = Fetchers::new();
     let mut tasks = JoinSet::new();
     loop {
         let partitions = partitions_to_fetch(&context, link);
         source_metadata.refresh(&partitions, interval).await;
+        let is_source_up = source_metadata.failure.is_none();
+        if is_source_up {
+            holds.refresh(&context, link, &mut source_metadata.source, &partitions).await;
+        }
+
+        let image = context.image();
         let mut jobs = BTreeMap::<String, Vec<Job>>::new();
         let mut reports = Vec::new();
         for led in &partitions {
-            match source_metadata.find_leader(led) {
+            let found = source_metadata.find_leader(&image, led).and_then(|(address, job)| {
+                holds.check(&image, &job)?;
+                Ok((address, job))
+            });
+            match found {
                 Ok((address, job)) => jobs.entry(address).or_default().push(job),
                 Err(halt) => {
                     led.record_halt(halt, &mut reports);
@@ -256,6 +270,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
             }
         }
 
+        drop(image);
         assign(&shared, jobs, &mut fetchers, &mut tasks);
         // Have the controller store the failures that `find_leader` has found.
         leading::send_reports(&context, reports).await;
@@ -267,6 +282,7 @@ async fn dispatch(context: Arc<Context>, link: &Link, settings: vltava_client::S
             () = shared.leaders_in_doubt.notified() => source_metadata.refresh_soon(METADATA_INTERVAL_MIN),
             changed = metadata_changes.changed() => if changed.is_err() { return },
             () = sleep_until(source_metadata.due_at) => {}
+            () = sleep_until(holds.due_at), if is_source_up && !partitions.is_empty() => {}
         }
     }
 }

@@ -17,10 +17,11 @@ use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::asking::check;
+use crate::asking::{self, check};
 use crate::checking::OFFSETS;
 use crate::comparing;
 use crate::copying::append;
+use crate::holding;
 use crate::leading::{self, Halt, LedPartition};
 use crate::masked;
 use crate::starts::{Policies, Start};
@@ -31,9 +32,12 @@ use vltava_log::Log;
 use vltava_metadata::switches;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::mirrors::switch::Stage;
-use vltava_protocol::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
+use vltava_protocol::types::{
+    LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition, TopicPartition,
+};
 use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
 };
@@ -88,12 +92,19 @@ pub(super) struct Job {
     pub(super) led: LedPartition,
     pub(super) source_topic: TopicId,
     pub(super) source_epoch: LeaderEpoch,
+    /// See [`holding::stores_in_clear`].
+    pub(super) stores_in_clear: bool,
 }
 
 impl Job {
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.led.is_same(&other.led)
             && (self.source_topic, self.source_epoch) == (other.source_topic, other.source_epoch)
+            && self.stores_in_clear == other.stores_in_clear
+    }
+
+    pub(super) fn source_partition(&self) -> TopicPartition {
+        TopicPartition::new(self.led.source_name(), self.led.replica.id.partition)
     }
 }
 
@@ -148,6 +159,8 @@ struct Fetcher {
     /// The local topic ids, by the topic's id and by its name at the source.
     local_id_by_source_id: BTreeMap<TopicId, TopicId>,
     local_id_by_source_name: BTreeMap<String, TopicId>,
+    /// The content of [`tag::CLEAR_COPY`], if the requests need it.
+    clear_copy: Option<Vec<u8>>,
     /// The time of the next sweep over all partitions.
     sweep_at: Instant,
     session: Session,
@@ -170,6 +183,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         changed: BTreeSet::new(),
         local_id_by_source_id: BTreeMap::new(),
         local_id_by_source_name: BTreeMap::new(),
+        clear_copy: None,
         sweep_at: Instant::now(),
         session: Session::default(),
         asked: BTreeMap::new(),
@@ -240,6 +254,7 @@ impl Fetcher {
             .iter()
             .map(|(id, slot)| (slot.job.led.source_name().to_owned(), id.topic_id))
             .collect_map();
+        self.clear_copy = holding::clear_copy_tag(self.slots.values().map(|slot| &slot.job));
         // Compare the new logs at once.
         self.sweep_at = now;
     }
@@ -419,6 +434,11 @@ impl Fetcher {
         // transfers evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
+        if let Some(content) = &self.clear_copy
+            && self.version >= TOPIC_IDS_VERSION
+        {
+            request.unknown_tags.push(tag::CLEAR_COPY, content);
+        }
 
         let sent_at = Instant::now();
         let response = connection.send(&request, self.version).await?;
@@ -482,6 +502,9 @@ impl Fetcher {
             // ends in a halt either way: its report, or the problem that has interrupted it.
             let halt = slot.start.realign(context, connection, &slot.job, end).await;
             return Err(halt.unwrap_or_else(|halt| halt));
+        }
+        if data.error_code == ErrorCode::PolicyViolation.code() && slot.job.stores_in_clear {
+            return Err(Halt::Problem(holding::NEEDS_KEY.to_owned()));
         }
         check(data.error_code)?;
 
@@ -560,12 +583,27 @@ impl Fetcher {
             return;
         }
 
+        let unexplained: Vec<_> = self
+            .slots
+            .values()
+            .filter(|slot| slot.start.is_unexplained() && slot.start.is_due(&slot.job.led))
+            .map(|slot| &slot.job)
+            .collect();
+        // After an error nothing is decided, so the next sweep asks again.
+        let Ok(ordered_starts) = asking::ordered_starts(connection, &unexplained).await else {
+            return;
+        };
+
         let mut policies = Policies::default();
         let mut halts = Vec::new();
         for (id, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.start.is_due(&slot.job.led))
         {
             let context = &self.shared.context;
-            let adopted = slot.start.adopt(context, connection, &slot.job.led, &mut policies).await;
+            let ordered_start =
+                ordered_starts.get(&slot.job.source_partition()).map_or(0, |at| *at);
+            let led = &slot.job.led;
+            let adopted =
+                slot.start.adopt(context, connection, led, ordered_start, &mut policies).await;
             halts.extend(adopted.err().map(|halt| (*id, halt)));
         }
         for (id, halt) in halts {

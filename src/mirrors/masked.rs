@@ -17,7 +17,7 @@ use vltava_requests::api::context::Context;
 use vltava_runtime::blocking::spawn_blocking;
 
 /// The most that one batch is unpacked to. A source builds no larger masked one.
-const UNPACKED_MAX: usize = 512 << 20;
+pub(super) const UNPACKED_MAX: usize = 512 << 20;
 
 pub(super) const NEEDS_CONSENT: &str = "The source masks fields for the link's user, or has done so, and a switch would \
     lose them. To stop all the same, set mirror.accept.masked.records=true on the cluster mirror.";

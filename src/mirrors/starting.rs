@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::link_sync::schemas::{self, Lacking};
+use crate::holding::why_misread;
+use crate::link_sync::schemas::{self, Lacking, Reading};
 use crate::source::{Opened, Plan, refused, source_error};
 use crate::topic_settings::{self, Answer, Extent, Rules, Theirs, storage_kind};
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
@@ -20,10 +21,13 @@ use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ApiError;
-use vltava_protocol::mirrors::link::{Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED};
+use vltava_protocol::mirrors::link::{
+    ACCEPT_CONFLICTS, Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED,
+};
 use vltava_protocol::mirrors::questions::{BucketQuestion, fingerprint};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
 use vltava_protocol::types::is_topic_of_nodes;
+use vltava_registry::Misread;
 use vltava_requests::api::context::Context;
 
 /// Plans the start of mirroring for each topic in `names`, in their order: which local records it
@@ -58,21 +62,18 @@ pub(super) async fn plan_all(
     // The local names of the topics that the link mirrors already, by their names at the source.
     let local_names = live_names(image, link);
 
-    // The checks of masks and of schema ids need to know which of the source's schemas this cluster
-    // lacks. Find that out for the topics that are not mirrored yet, and whose settings were read.
+    // The schemas are compared for the topics that are not mirrored yet, and whose settings were read.
+    let mut new_topics: BTreeMap<_, _> =
+        opened.names.clone().into_iter().map(|(ours, theirs)| (theirs, ours)).collect();
+    new_topics.retain(|theirs, ours| {
+        !local_names.contains_key(theirs)
+            && !mirrors::is_mirrored(image, ours)
+            && matches!(source_settings.topics.get(theirs), Some(Ok(_)))
+    });
     let has_masks =
         source_settings.topics.values().flatten().any(|theirs| rules.copies_masks(theirs));
-    let mut lacking = Ok(Lacking::default());
-    if has_masks || opened.link.is_on(SCHEMAS) {
-        let mut new_topics: BTreeMap<_, _> =
-            opened.names.clone().into_iter().map(|(ours, theirs)| (theirs, ours)).collect();
-        new_topics.retain(|theirs, ours| {
-            !local_names.contains_key(theirs) && !mirrors::is_mirrored(image, ours)
-        });
-        new_topics.retain(|theirs, _| matches!(source_settings.topics.get(theirs), Some(Ok(_))));
-        let compared = schemas::before_start(context, &opened.link, &mut opened.source, new_topics);
-        lacking = Box::pin(compared).await;
-    }
+    let (lacking, misread) =
+        Box::pin(compare_schemas(context, &mut opened, new_topics, has_masks)).await;
 
     let may_share_bucket = may_share_bucket(context, &mut opened.source, &source_settings).await;
 
@@ -99,13 +100,11 @@ pub(super) async fn plan_all(
                 let incomplete = lacking.as_ref().map(|lacking| &lacking.incomplete);
                 check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
             }
-            // Generation 0 means that neither topic has been a mirror before.
-            if plan.mirror.generation == 0 && opened.link.is_on(SCHEMAS) {
-                check_conflicts(
-                    name,
-                    &theirs,
-                    lacking.iter().flat_map(|lacking| &lacking.conflicts),
-                )?;
+            // Generation 0 means that neither topic has been a mirror before. The way back of a switch
+            // must not be refused, and `holding` keeps its records back instead.
+            if plan.mirror.generation == 0 && !mirrors::is_mirrored(image, name) {
+                check_conflicts(name, &theirs, &opened.link, &lacking)?;
+                check_misread(name, &misread)?;
             }
 
             if image.topics.id(name).is_some() {
@@ -138,6 +137,23 @@ pub(super) async fn plan_all(
         }));
     }
     Ok(plans)
+}
+
+/// Finds which of the source's schemas this cluster lacks, if masks or the link need them, and which
+/// would be misread here. `new_topics` has the names here, by those at the source.
+async fn compare_schemas(
+    context: &Arc<Context>,
+    opened: &mut Opened,
+    new_topics: BTreeMap<String, String>,
+    has_masks: bool,
+) -> (Result<Lacking, String>, Result<Misread, String>) {
+    let Opened { link, source, .. } = opened;
+    let misread = Reading::default().misread(context, link, source, new_topics.clone()).await;
+    if has_masks || link.is_on(SCHEMAS) {
+        (schemas::before_start(context, link, source, new_topics).await, misread)
+    } else {
+        (Ok(Lacking::default()), misread)
+    }
 }
 
 /// The topics that a link mirrors now under another name: their names here, by those at the source.
@@ -192,12 +208,17 @@ fn uses_subject(name: &str, theirs: &Theirs, subject: &str) -> bool {
     masks::depends_on(name, &settings, subject.rsplit(':').next().unwrap_or_default())
 }
 
-/// Refuses a topic whose schema ids mean other schemas here: its readers would get wrong values, and no error.
-fn check_conflicts<'a>(
+/// Refuses a topic whose schemas the link is to copy, and cannot.
+fn check_conflicts(
     name: &str,
     theirs: &Theirs,
-    mut conflicts: impl Iterator<Item = &'a String>,
+    link: &Link,
+    lacking: &Result<Lacking, String>,
 ) -> Result<(), ApiError> {
+    if !link.is_on(SCHEMAS) || link.is_on(ACCEPT_CONFLICTS) {
+        return Ok(());
+    }
+    let mut conflicts = lacking.iter().flat_map(|lacking| &lacking.conflicts);
     let Some(subject) = conflicts.find(|subject| uses_subject(name, theirs, subject)) else {
         return Ok(());
     };
@@ -205,6 +226,21 @@ fn check_conflicts<'a>(
         "The schemas of '{subject}' conflict with others in this cluster, so '{name}' would be decoded wrongly. \
          A link with {PREFIX} keeps the schemas of its source apart."
     )))
+}
+
+/// Refuses a topic whose schema ids may mean other schemas here: its readers would get wrong values,
+/// and no error.
+fn check_misread(name: &str, misread: &Result<Misread, String>) -> Result<(), ApiError> {
+    let misread = misread.as_ref().map_err(|why| {
+        refused(format!(
+            "This cluster has schemas, and it is not known whether their ids mean the same at the source. {why} Let \
+             the link's user read that topic, or set {ACCEPT_CONFLICTS}=true on the cluster mirror."
+        ))
+    })?;
+    match misread.possible_subject_of(name) {
+        Some(subject) => Err(refused(why_misread(name, subject))),
+        None => Ok(()),
+    }
 }
 
 /// The default encryption key for all topics, if the source runs Vltava. Earlier releases omit it when they describe a

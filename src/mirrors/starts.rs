@@ -1,20 +1,21 @@
 //! The log start offset of the source: when a log follows it, and the check of both starts at a graceful stop.
 //!
 //! A start offset that moves while one leader answers on one connection is a deletion, by retention or by an operator.
-//! One that is found after a reconnection may be data loss. A deletion is followed only if the link syncs the retention
-//! settings, and the source's retain as much as the local ones.
+//! One that is found after a reconnection may be data loss, unless the source says that a command has moved it. A
+//! deletion is followed only if the link syncs the retention settings, and the source's retain as much as the local
+//! ones.
 //!
 //! The *source* is the cluster from which this one mirrors, and the *link* has the settings for it.
 //! A link *follows losses* if it may truncate records that the source has lost. A [`Halt`]
 //! interrupts the fetching of a partition, for a retry or for a report to the controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 
 use crate::asking::{self, first_batch};
 use crate::comparing::report_lost_tail;
-use crate::copying::append;
+use crate::copying::{append, without_deleted};
 use crate::cutting::{self, Cut};
 use crate::fetching::Job;
 use crate::leading::{Halt, LedPartition};
@@ -91,18 +92,25 @@ impl Start {
         })
     }
 
+    /// Whether the source's log start is new to this fetcher, which has not seen it move.
+    pub(super) fn is_unexplained(&self) -> bool {
+        self.last_seen > self.last_decided && self.first_seen == Some(self.last_seen)
+    }
+
     /// Follows the source's log start offset, and deletes the local records before it as far as
     /// they are committed.
     ///
     /// A start that was seen to move is a deletion, and is simply followed. A start that was
-    /// already there on connecting may be data loss. It is followed only if the link follows
-    /// losses, after a backup. Both need `policies.follows`: the link syncs the topic's retention
+    /// already there on connecting may be data loss. It is followed up to `ordered_start`, before
+    /// which a command has deleted the source's records, and further only if the link follows
+    /// losses, after a backup. All need `policies.follows`: the link syncs the topic's retention
     /// settings, and the source retains at least as much as this cluster.
     pub(super) async fn adopt(
         &mut self,
         context: &Context,
         connection: &Connection,
         led: &LedPartition,
+        ordered_start: Offset,
         policies: &mut Policies,
     ) -> Result<(), Halt> {
         // Decide only once on each start offset that the source reports.
@@ -125,6 +133,10 @@ impl Start {
                     ))
                 });
                 cutting::back_up_and_cut_head(context, led, cut.await?).await?;
+            } else if ordered_start > led.replica.view().await?.log_start_offset()
+                && policies.follows(context, connection, led).await?
+            {
+                self.deletable_below = self.deletable_below.max(ordered_start.min(start));
             } else {
                 tracing::info!(partition = %led.replica.name, start,
                     "the mirror keeps records from before the source's log start offset");
@@ -190,13 +202,18 @@ impl Start {
             )));
         }
 
-        // If the source has reported an earlier start on this connection, it has deleted the
-        // records since, and not lost them.
-        let has_start_moved = self.first_seen.is_some();
+        // The source has deleted the records, and not lost them, if it has reported an earlier start
+        // on this connection, or if a command has deleted all that this log has.
+        let is_deletion = self.first_seen.is_some()
+            || (!is_empty
+                && asking::ordered_starts(connection, &[job])
+                    .await?
+                    .into_values()
+                    .any(|ordered_start| ordered_start >= end));
         // `is_planted` switches on a deliberate bug, which the simulator must find.
         let restarts_at_source_start = is_empty
             || is_planted("mirror-adopts-start")
-            || (has_start_moved && Policies::default().follows(context, connection, led).await?);
+            || (is_deletion && Policies::default().follows(context, connection, led).await?);
         let halt = if restarts_at_source_start {
             led.move_end(context, start).await
         } else if is_compacted || !skip(context, connection, job, end, start..latest).await? {
@@ -322,7 +339,8 @@ pub(super) async fn plan_start_offsets(
 }
 
 /// Lets a log that ends at `end` keep its records, and continue after a gap with the source's `offsets`.
-/// Returns false, and changes nothing, if the gap has no room for the ends of open transactions.
+/// Returns false, and changes nothing, if the transactions that have ended in the gap are not known, or
+/// the gap has no room for their markers.
 async fn skip(
     context: &Context,
     connection: &Connection,
@@ -335,15 +353,26 @@ async fn skip(
     let batch = if offsets.is_empty() {
         None
     } else {
-        Some(asking::batch(connection, job, offsets.start).await?)
+        Some(without_deleted(&asking::batch(connection, job, offsets.start).await?, offsets.start)?)
     };
     let first_header = batch.as_ref().and_then(|batch| Some(*first_batch(batch)?.header()));
     let gap_end =
         first_header.map_or(offsets.start, |header| header.base_offset.min(offsets.start));
 
-    let aborting = job
-        .led
-        .with_log_for_append(move |led, log| abort_open_transactions(led, log, end..gap_end, now));
+    // A transaction that is still open at the source gets its marker after the gap, and may commit.
+    let has_transactions =
+        job.led.with_log(|_, log| Ok(log.producers().oldest_transaction().is_some())).await?;
+    let mut continued = BTreeSet::new();
+    if has_transactions {
+        let Some(open) = asking::open_since_before(connection, job, end).await? else {
+            return Ok(false);
+        };
+        continued = open;
+    }
+
+    let aborting = job.led.with_log_for_append(move |led, log| {
+        abort_ended_transactions(led, log, end..gap_end, &continued, now)
+    });
     let Some(end) = aborting.await? else { return Ok(false) };
 
     if let Some(batch) = batch {
@@ -356,24 +385,27 @@ async fn skip(
     Ok(true)
 }
 
-/// Aborts the log's open transactions, with markers at the first offsets of `gap`. Returns the new
-/// end of the log, or `None` if the gap is too small.
+/// Aborts the log's open transactions, except those of the `continued` producers, with markers at the
+/// first offsets of `gap`. Returns the new end of the log, or `None` if the gap is too small.
 ///
-/// The source has deleted their records, and perhaps their markers, so nobody will ever learn how
-/// they have ended. Left open, they would hold back `read_committed` consumers for ever. Kafka
-/// Streams leads to this in ordinary work: it empties its repartition topics twice a minute.
-fn abort_open_transactions(
+/// The source has deleted their records and has ended them, perhaps within the gap, so nobody will
+/// ever learn how. Left open, they would hold back `read_committed` consumers for ever, or take the
+/// outcome of a later transaction. Kafka Streams leads to this in ordinary work: it empties its
+/// repartition topics twice a minute.
+fn abort_ended_transactions(
     led: &LedPartition,
     log: &mut Log,
     gap: std::ops::Range<Offset>,
+    continued: &BTreeSet<i64>,
     now: Millis,
 ) -> Result<Option<Offset>, Halt> {
     let mut open: Vec<_> = log
         .active_producers()
-        .filter(|(_, entry)| entry.txn_first_offset.is_some())
+        .filter(|(id, entry)| entry.txn_first_offset.is_some() && !continued.contains(id))
         .map(|(id, entry)| (id, entry.epoch, entry.coordinator_epoch))
         .collect();
-    if open.is_empty() {
+    // Without a gap no marker is missing.
+    if open.is_empty() || gap.is_empty() {
         return Ok(Some(gap.start));
     }
     if gap.clone().take(open.len()).count() < open.len() {

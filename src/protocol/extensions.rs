@@ -99,6 +99,9 @@ pub mod tag {
     pub const EVENTS: u32 = 30_401;
     /// In DescribeConfigs: a question of a switch or a link, and its answer ([`crate::mirrors::questions`]).
     pub const SWITCH: u32 = 30_405;
+    /// In a mirror's Fetch: the reader stores records unencrypted, except those of the topics whose ids follow. So the
+    /// other encrypted topics get POLICY_VIOLATION.
+    pub const CLEAR_COPY: u32 = 30_461;
     /// In OffsetCommit, and in the stored offsets: four bytes that tell from where a link has copied them. In the
     /// groups of OffsetFetch: the offsets with that origin are left out.
     pub const ORIGIN: u32 = 30_407;

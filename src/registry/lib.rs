@@ -28,6 +28,7 @@
 //!
 //! * `validator.rs` checks the schema ids of produced records.
 //! * `renaming.rs` moves another registry's subjects into the context of a link.
+//! * `misreading.rs` finds the ids of another registry that mean other schemas here.
 //! * `values.rs` finds the schemas for a topic's table.
 
 mod compatibility;
@@ -38,6 +39,7 @@ mod flaws;
 mod json;
 mod masker;
 mod masks;
+mod misreading;
 mod names;
 mod parsing;
 mod readings;
@@ -57,6 +59,7 @@ mod values;
 
 pub use masker::{Details, Masked, MaskedTopic, Masker};
 pub use masks::{Masks, Unusable};
+pub use misreading::Misread;
 pub use readings::{Origin, Progress};
 pub use records::Record;
 pub use request::{Answer, Request};

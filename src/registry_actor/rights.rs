@@ -19,6 +19,7 @@ use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
 use vltava_protocol::acl::tag_resource;
+use vltava_protocol::mirrors::link::SCHEMAS;
 use vltava_protocol::text::OnOneLine;
 use vltava_registry::{Need, Rights, TopicMasks};
 use vltava_requests::api::authorize::{AUDIT, java_host_address};
@@ -306,6 +307,14 @@ impl Rights for Acls<'_> {
             })
             .map(|(topic, settings)| (topic.clone(), topic_masks(settings)))
             .collect()
+    }
+
+    fn has_foreign_ids(&self, topic: &str) -> bool {
+        let image = &self.image;
+        let mirror = image.topics.id(topic).and_then(|id| mirrors::mirror_of(image, id));
+        let link = mirror.and_then(|mirror| mirrors::link(image, &mirror.link));
+        mirrors::is_mirrored(image, topic)
+            && link.is_some_and(|link| link.prefix().is_some() || !link.is_on(SCHEMAS))
     }
 
     fn weight_max(&self) -> usize {

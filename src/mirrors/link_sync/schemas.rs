@@ -19,11 +19,11 @@ use vltava_client::partition::{Target, no_leader};
 use vltava_client::{ClientError, Cluster, fetch};
 use vltava_metadata::{mirrors, switches};
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::mirrors::link::{Link, SCHEMAS, SCHEMAS_TOPIC, context_of};
+use vltava_protocol::mirrors::link::{ACCEPT_CONFLICTS, Link, SCHEMAS, SCHEMAS_TOPIC, context_of};
 use vltava_protocol::mirrors::link_sync::{Outcome, Part};
 use vltava_protocol::mirrors::questions::{SchemasQuestion, fingerprint};
 use vltava_protocol::types::{Offset, TopicId, TopicPartition};
-use vltava_registry::State;
+use vltava_registry::{Misread, State};
 use vltava_registry_actor::Registry;
 use vltava_requests::api::context::Context;
 
@@ -37,7 +37,7 @@ const UNREADABLE: &str = "This broker cannot read its own schemas.";
 
 /// The source's registry, as far as its topic has been read. Each round reads only the new records.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(crate) struct Reading {
     topic: TopicId,
     next_offset: Offset,
     state: State,
@@ -62,19 +62,49 @@ impl Reading {
         Ok(())
     }
 
+    /// Finds the source's subjects whose ids mean other schemas in this cluster, unless the link
+    /// accepts that. `new` has the topics that are about to be mirrored.
+    pub(crate) async fn misread(
+        &mut self,
+        context: &Arc<Context>,
+        link: &Link,
+        source: &mut Cluster,
+        new: Names,
+    ) -> Result<Misread, String> {
+        let registry = Registry::new(context.clone());
+        if link.is_on(ACCEPT_CONFLICTS) || !registry.is_used() {
+            return Ok(Misread::default());
+        }
+        let ours = registry.state().await.ok_or(UNREADABLE)?;
+        if !ours.has_default_schemas() {
+            return Ok(Misread::default());
+        }
+
+        let needs_all = false;
+        let renamed_to = link.prefix().map(|_| context_of(&link.name));
+        match self.read(context, link, source, new, needs_all).await {
+            Ok(theirs) => Ok(theirs.misread_in(&ours, renamed_to.as_deref())),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Ok(Misread::default())
+            }
+            Err(error) => Err(format!("'{}': {}", topic_of(link), at_source(error))),
+        }
+    }
+
     /// Reads the source's schemas, and returns them under the names that they have here.
     ///
     /// A link with a prefix gets only the schemas of its topics: those that it mirrors already, and
-    /// those in `new`.
+    /// those in `new`. Unless the caller `needs_all`, those that the link's user may see are enough.
     async fn read(
         &mut self,
         context: &Context,
         link: &Link,
         source: &mut Cluster,
         new: Names,
+        needs_all: bool,
     ) -> Result<State, ClientError> {
         let caught_up = self.catch_up(source, topic_of(link)).await;
-        if link.prefix().is_none() {
+        if needs_all {
             return caught_up.map(|()| self.state.clone());
         }
 
@@ -97,6 +127,9 @@ impl Reading {
             }
             caught_up => caught_up.map(|()| self.state.clone())?,
         };
+        if link.prefix().is_none() {
+            return Ok(schemas);
+        }
 
         let image = context.image();
         let filter = link.filter("schemas");
@@ -173,7 +206,7 @@ impl Reading {
 }
 
 /// The names of topics here, by those at the source.
-type Names = BTreeMap<String, String>;
+pub(crate) type Names = BTreeMap<String, String>;
 
 /// The subjects of the source that this cluster lacks, also in part or in their references.
 #[derive(Default)]
@@ -191,7 +224,8 @@ pub(crate) async fn before_start(
     source: &mut Cluster,
     new: Names,
 ) -> Result<Lacking, String> {
-    let theirs = match Reading::default().read(context, link, source, new).await {
+    let needs_all = link.prefix().is_none();
+    let theirs = match Reading::default().read(context, link, source, new, needs_all).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             return Ok(Lacking::default());
         }
@@ -219,8 +253,9 @@ pub(super) async fn copy(
 ) -> Result<[State; 2], String> {
     let context = round.context;
     let link = round.link;
+    let needs_all = link.prefix().is_none();
     let theirs = reading
-        .read(context, link, &mut round.source, Names::new())
+        .read(context, link, &mut round.source, Names::new(), needs_all)
         .await
         .map_err(|error| format!("'{}': {}", topic_of(link), at_source(error)))?;
     round.outcome.skipped = reading.unreadable;

@@ -30,6 +30,8 @@ pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
 pub const REPLACE_MASKED: &str = "mirror.replace.masked.topics";
 /// Whether a graceful stop may finish although records have arrived without their masked fields.
 pub const ACCEPT_MASKED: &str = "mirror.accept.masked.records";
+/// Whether topics are mirrored although their schema ids mean other schemas in this cluster's default context.
+pub const ACCEPT_CONFLICTS: &str = "mirror.accept.schema.conflicts";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
@@ -224,6 +226,11 @@ impl Filter {
     /// Whether the filter includes nothing.
     pub fn is_empty(&self) -> bool {
         self.include.is_empty()
+    }
+
+    /// Whether the filter leaves `name` out on purpose.
+    pub fn excludes(&self, name: &str) -> bool {
+        self.exclude.iter().any(|pattern| pattern.is_match(name) == Ok(true))
     }
 
     /// Whether `name` passes the filter. False if an expression is too large to evaluate.
@@ -467,7 +474,8 @@ impl Link {
                 _ => Err(format!("{key} must be a number of at least {least}.")),
             };
         }
-        if [QUOTAS, SCHEMAS, TIERED, FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED].contains(&key) {
+        let consents = [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED, ACCEPT_CONFLICTS];
+        if [QUOTAS, SCHEMAS, TIERED].contains(&key) || consents.contains(&key) {
             return match value.trim().to_ascii_lowercase().parse::<bool>() {
                 Ok(_) => Ok(()),
                 Err(_) => Err(format!("{key} must be true or false.")),

@@ -67,6 +67,12 @@ pub trait Rights {
         Vec::new()
     }
 
+    /// Whether a mirror brings the records of `topic`, with schema ids that nothing copies into the
+    /// default context.
+    fn has_foreign_ids(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// The memory that one schema with its references may take when it is parsed.
     fn weight_max(&self) -> usize {
         usize::MAX

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Call, Need, version_number};
 use crate::content::Version;
 use crate::fault::Fault;
-use crate::{json, names};
+use crate::{json, misreading, names};
 use vltava_schemas::framing::read_guid;
 
 /// Returns the first of `holders` that the client may read. They are versions with the same schema,
@@ -57,6 +57,14 @@ fn with_equals<'a>(
     [version].into_iter().chain(equals)
 }
 
+/// Whether the records of `subject` have `id` from the registry of a mirror's source. The schema that
+/// another subject has under that id would then decode them wrongly.
+fn is_foreign(call: &Call<'_>, subject: &str, id: i32) -> bool {
+    let mut missing = call.state.comparisons.values().flat_map(|comparison| &comparison.missing);
+    misreading::topic_of(subject).is_some_and(|topic| call.rights.has_foreign_ids(topic))
+        || missing.any(|version| version.id == id && version.subject == subject)
+}
+
 /// A version with this id. Ids are per context, so the parameter `subject` decides between them.
 pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>, Fault> {
     let holders =
@@ -70,6 +78,9 @@ pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>,
     // Fall back to any subject: a consumer knows only the topic, and the producer's naming strategy
     // may differ. But a subject that was asked for with its context must match.
     if context != names::DEFAULT && !bare.is_empty() {
+        return Err(Fault::no_schema(id));
+    }
+    if holders.first().is_some_and(|holder| is_foreign(call, &subject, holder.id)) {
         return Err(Fault::no_schema(id));
     }
     first_readable(call, holders.iter().filter(|version| version.context() == context), id)

@@ -121,3 +121,30 @@ fn a_copy_takes_no_guid_of_another_schema() {
     assert_eq!(here.with("PUT /copies", &copy(1, "\"int\""))["id"], 1);
     assert_eq!(here.with("PUT /copies", &copy(2, "\"long\""))["error_code"], 409);
 }
+
+#[test]
+fn an_id_that_means_another_schema_here_is_found_and_never_served_for_its_subject() {
+    let mut source = Registry::default();
+    let mut here = Registry::default();
+    source.register("orders-value", &record("order", &["customer", "cents"]));
+    here.register("refunds-value", &record("order", &["cents", "customer"]));
+    source.register("orders-old-value", &record("equal", &["a"]));
+    here.register("other-value", &record("equal", &["a"]));
+    source.register("com.example.Event", &record("event", &["a"]));
+    here.register("third-value", &record("third", &["a"]));
+
+    let misread = source.state.misread_in(&here.state, None);
+    assert_eq!(misread.subject_of("orders"), Some("orders-value"));
+    assert_eq!(misread.possible_subject_of("orders-old"), None);
+    assert_eq!(misread.subject_of("events"), None);
+    assert_eq!(misread.possible_subject_of("events"), Some("com.example.Event"));
+
+    // A reader of a hub that asks by the id alone gets the hub's own schema.
+    let topics = [("orders".to_owned(), "eu.orders".to_owned())].into();
+    let renamed = source.state.renamed(".eu", &topics, &|_| false);
+    assert!(renamed.misread_in(&here.state, Some(".eu")).subject_of("eu.orders").is_some());
+
+    here.send(&source.state.comparison_for(&here.state, "east").unwrap());
+    assert_eq!(here.code("GET /schemas/ids/1?subject=orders-value"), 40403);
+    assert!(here.ask("GET /schemas/ids/1?subject=unrelated-value")["schema"].is_string());
+}

@@ -52,10 +52,24 @@ fn tool(cluster: &Cluster, arguments: &[&str]) -> String {
 
 /// Writes one batch with one record.
 fn write_record(cluster: &Cluster, key: &str, value: Option<&str>, age_ms: i64) {
-    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis();
-    let time = i64::try_from(now).expect("a time") - age_ms;
     let mut batch = BatchBuilder::new();
-    batch.append(time, Some(key.as_bytes()), value.map(str::as_bytes));
+    batch.append(now_ms() - age_ms, Some(key.as_bytes()), value.map(str::as_bytes));
+    send(cluster, batch);
+}
+
+fn write_batch(cluster: &Cluster, values: &[&str]) {
+    let mut batch = BatchBuilder::new();
+    for value in values {
+        batch.append(now_ms(), None, Some(value.as_bytes()));
+    }
+    send(cluster, batch);
+}
+
+fn now_ms() -> i64 {
+    i64::try_from(std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis()).expect("a time")
+}
+
+fn send(cluster: &Cluster, batch: BatchBuilder) {
     let request = requests::produce("t", 0, batch.build());
     until("the record is taken", || {
         let answer = ask(cluster, async |it| it.any().await?.send(&request, 12).await);
@@ -207,13 +221,17 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
     delete_before(&east, 2);
     until("the deletion is followed", || span(&west) == [2, 6]);
 
-    // After an interruption the new start could mean a loss. The mirror continues after the gap.
+    // After an interruption the new start could mean a loss, but the source knows of the command.
+    pause(&west);
+    delete_before(&east, 3);
+    change(&west, Action::Resume);
+    until("the deletion is followed later", || span(&west) == [3, 6]);
     pause(&west);
     write(&east, "missed", 3);
     delete_before(&east, 8);
     change(&west, Action::Resume);
-    assert_eq!(await_end(&west, 9), 2);
-    assert_eq!((count(&west, "payload: first"), count(&west, "payload: missed")), (6, 1));
+    until("the log begins anew", || span(&west) == [8, 9]);
+    assert_eq!((count(&west, "payload: first"), count(&west, "payload: missed")), (0, 1));
 
     // With a retention of its own it follows no deletion.
     alter(&west, EXCLUDE, Some("retention.ms"));
@@ -221,15 +239,33 @@ fn the_start_of_the_source_is_followed_only_in_a_deletion() {
     await_end(&west, 11);
     delete_before(&east, 10);
     write(&east, "later", 1);
-    assert_eq!(await_end(&west, 12), 2);
+    assert_eq!(await_end(&west, 12), 8);
+
+    // It continues after a gap, without the deleted part of the next batch.
+    pause(&west);
+    write(&east, "missed", 1);
+    write_batch(&east, &["secret", "kept"]);
+    delete_before(&east, 14);
+    change(&west, Action::Resume);
+    assert_eq!(await_end(&west, 15), 8);
+    assert_eq!((count(&west, "payload: secret"), count(&west, "payload: kept")), (0, 1));
 
     // Nor does it need a record after the gap.
     pause(&west);
     write(&east, "missed", 2);
-    delete_before(&east, 14);
+    delete_before(&east, 17);
     change(&west, Action::Stop);
     assert!(await_phase(&west, Phase::Stopped).mirror.is_in_order);
-    assert_eq!(span(&west), [2, 14]);
+    assert_eq!(span(&west), [8, 17]);
+
+    // A new mirror gets none of the deleted records of its first batch either.
+    write_batch(&east, &["secret", "kept"]);
+    delete_before(&east, 18);
+    west.tool("topics", &["--delete", "--topic", "t"], "");
+    alter(&west, EXCLUDE, None);
+    until("the mirror starts again", || start(&west, false).is_ok());
+    until("it has the source's start", || span(&west) == [18, 19]);
+    assert_eq!((count(&west, "payload: secret"), count(&west, "payload: kept")), (0, 1));
 }
 
 #[test]

@@ -36,7 +36,7 @@ use smallvec::SmallVec;
 
 use super::fetch_follower::Follower;
 use super::fetch_read::{Limits, Read};
-use super::{clearance, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
+use super::{clearance, fetch_access, fetch_answer, fetch_nearby, fetch_rounds, fetch_stream};
 use crate::api::answer::{Answer, Pending};
 use crate::api::clients::Use;
 use crate::api::context::Call;
@@ -46,6 +46,7 @@ use crate::api::{Refusal, frame, isolation};
 use vltava_client::consumer::gap;
 use vltava_config::Config;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::extensions::tag;
 use vltava_protocol::stream;
 use vltava_protocol::types::{Millis, NONE};
 use vltava_protocol::wire::codec::Reader;
@@ -86,6 +87,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     call.session.by_follower.store(session_request.from_follower, Ordering::Relaxed);
     // A tool may ask why a partition has no records.
     let explains_gaps = gap::is_asked(&request);
+    let clear_copy = request.unknown_tags.get(tag::CLEAR_COPY).map(<[u8]>::to_vec);
     // Free the request: the fetch may wait for long, and would keep its frame in memory (`api::is_long_poll`).
     drop(request);
 
@@ -103,7 +105,17 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let plan = sessions.begin(session_request, wanted, &forgotten, connection, now);
         drop(forgotten);
         match plan {
-            Ok(mut plan) => serve(&call, &limits, session_request, &mut plan, explains_gaps).await,
+            Ok(mut plan) => {
+                serve(
+                    &call,
+                    &limits,
+                    session_request,
+                    &mut plan,
+                    explains_gaps,
+                    clear_copy.as_deref(),
+                )
+                .await
+            }
             Err(code) => {
                 call.session.stream.break_off();
                 refuse(&call, code)
@@ -114,12 +126,14 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
 
 /// Reads the partitions of `plan`, waiting for records if there are too few, and builds the
 /// response. `explains_gaps` is set for a tool that asks why a partition has no records.
+/// `clear_copy` is a mirror's [`tag::CLEAR_COPY`].
 async fn serve(
     call: &Call,
     limits: &Limits,
     session: SessionRequest,
     plan: &mut Plan,
     explains_gaps: bool,
+    clear_copy: Option<&[u8]>,
 ) -> Answer {
     pause_among(plan.wanted.len()).await;
     if limits.follower.is_none()
@@ -128,7 +142,10 @@ async fn serve(
         return throttled_response(call, plan, throttle_ms);
     }
 
-    let reads = fetch_rounds::gather(call, plan, limits).await;
+    let mut reads = fetch_rounds::gather(call, plan, limits).await;
+    if let Some(exempt_ids) = clear_copy {
+        fetch_access::withhold_encrypted(call, &plan.wanted, &mut reads, exempt_ids);
+    }
     // Mask the fields that this reader may not see.
     let mut reads = clearance::mask_all(call, limits, &plan.wanted, reads).await;
     if explains_gaps {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::fetch_read::Read;
 use crate::api::context::Call;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::permissions;
@@ -64,6 +65,30 @@ pub(super) async fn check_permissions(
             None => Some(ErrorCode::UnknownTopicId),
         })
         .collect()
+}
+
+/// Refuses the records of encrypted topics to a mirror that would store them unencrypted. It may have
+/// those of the topics in `exempt_ids`, which has 16 bytes for each.
+///
+/// This is checked after the read, so that no record leaves that was written after the key was set.
+pub(super) fn withhold_encrypted(
+    call: &Call,
+    wanted: &[Wanted],
+    reads: &mut [Read],
+    exempt_ids: &[u8],
+) {
+    for (read, wanted) in reads.iter_mut().zip(wanted) {
+        if read.bytes() == 0 {
+            continue;
+        }
+        let id = TopicIdPartition { topic_id: read.topic, partition: wanted.partition };
+        let replica = call.context.partitions.get(&id);
+        let is_encrypted =
+            replica.is_some_and(|replica| replica.settings().log.encryption_key.is_some());
+        if is_encrypted && !exempt_ids.chunks(16).any(|exempt| exempt == id.topic_id.as_bytes()) {
+            *read = Read::failed(wanted.partition, ErrorCode::PolicyViolation);
+        }
+    }
 }
 
 /// The name of the partition's topic, or `None` if the request gives an id that `image` does not
