@@ -61,6 +61,11 @@ fn the_tools_check_fail_over_and_go_back() {
     assert_eq!(mirrors(&west, &["--start", "--topics", "ord.*"])["started"][0], "orders");
     await_level(&west, 2);
     assert_eq!(mirrors(&west, &["--start", "--topics", "orders"])["skipped"][0], "orders");
+    let (code, checked) = run(&west, "link check", &[]);
+    assert!(code == 1 && checked["obstacles"][0]["place"] == "logs", "{checked}");
+    let file = west.dir(1).join("mirror.properties");
+    std::fs::write(&file, "mirror.topics.exclude=logs").expect("a file");
+    mirrors(&west, &["--alter", "--mirror-config", file.to_str().expect("a plain path")]);
     // A clock is not checked if its answer is slow.
     until("the check finds no obstacle, and checks all", || {
         let (code, checked) = run(&west, "link check", &[]);
@@ -68,6 +73,9 @@ fn the_tools_check_fail_over_and_go_back() {
         code == 0 && is_whole && checked["differences"][0]["place"] == "logs"
     });
     assert_eq!(run(&west, "cluster-mirrors", &["--delete"]).0, 1);
+
+    let (code, refusal) = run(&west, "cluster-mirrors", &["--stop", "--now"]);
+    assert!(code == 1 && refusal.to_string().contains("Add --fence"), "{refusal}");
 
     // A graceful stop needs the source. A fail-over does not.
     east.kill(1);

@@ -169,11 +169,11 @@ fn change_resource(topic: &str, action: Action) -> AlterConfigsResource {
     resource_with((TOPIC, topic), name, flags.map(|(flag, is_on)| (flag, Some(is_on.to_string()))))
 }
 
-/// Chooses the failover for mirrors of `link` when the operator has not said whether to fence.
+/// Whether the source of `link` gives no sign of life.
 ///
-/// A source that answers may be in production, with this cluster as a copy for tests, so it is left
-/// alone. A source that is silent is fenced when it returns.
-pub async fn failover_action(cluster: &mut Cluster, link: &str) -> Result<Action, ClientError> {
+/// A source that answers may be half working, so that its clients must leave it, or in production,
+/// with this cluster as a copy for tests. Only the operator knows whether it is to be fenced.
+pub async fn is_source_silent(cluster: &mut Cluster, link: &str) -> Result<bool, ClientError> {
     let is_silent = match questions::ask(cluster, &ProbeQuestion(link.to_owned())).await {
         Ok(source) => source.is_silent,
         // Brokers up to 0.3.0 cannot fence at all.
@@ -188,7 +188,7 @@ pub async fn failover_action(cluster: &mut Cluster, link: &str) -> Result<Action
         }
         Err(error) => return Err(error),
     };
-    Ok(if is_silent { Action::StopNow } else { Action::Detach })
+    Ok(is_silent)
 }
 
 fn describe_resource_request(resource_type: i8, name: &str) -> DescribeConfigsRequest {

@@ -39,6 +39,8 @@ pub(super) struct Accepted {
     pub(super) source_users: Names,
     /// Whether records may lack the fields that the source has masked.
     pub(super) masked_records: bool,
+    /// The source's topics that this link need not mirror.
+    pub(super) left_out: Names,
 }
 
 impl Accepted {
@@ -111,7 +113,7 @@ pub(super) fn judge(
     if !running.is_empty() {
         shared_topics.extend(source.mirrored_back.iter().flatten().map(String::as_str));
     }
-    check_coverage(&mut notes, source, destination, &shared_topics);
+    check_coverage(&mut notes, source, destination, &shared_topics, accepted);
 
     for described in running {
         check_progress(&mut notes, described);
@@ -192,7 +194,13 @@ fn check_masked_records(notes: &mut Notes, described: &Described, accepted: &Acc
 
 /// Notes the source's topics that are not among the `mirrored` ones, and a source that cannot be
 /// fenced, which means made to refuse writes.
-fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
+fn check_coverage(
+    notes: &mut Notes,
+    source: &Side,
+    destination: &Side,
+    mirrored: &BTreeSet<&str>,
+    accepted: &Accepted,
+) {
     let next = "vltava cluster-mirrors --start, if clients need them";
     if mirrored.is_empty() {
         notes.add(Obstacle, "topics", "the cluster mirror", "it mirrors no topic", next);
@@ -222,7 +230,13 @@ fn check_coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored
         } else {
             "not mirrored: missing after a fail-over"
         };
-        notes.add(Difference, "topics", name, cause, next);
+        if accepted.left_out.contains(name) {
+            notes.add(Difference, "topics", name, cause, next);
+        } else {
+            let next = "mirror them with --start, and later ones with mirror.topics.include; or name them in \
+                        mirror.topics.exclude";
+            notes.add(Obstacle, "topics", name, cause, next);
+        }
     }
 }
 
@@ -394,7 +408,10 @@ fn compare_features(
 
     if is_encrypted(in_source) && !is_encrypted(in_destination) {
         let cause = "only the source has an encryption.key: the records may be unencrypted here";
-        notes.add(Difference, "encryption", name, cause, CONFIGURE_ADVICE);
+        let has_chosen =
+            in_destination.settings.get("encryption.key").is_some_and(|key| key == "none");
+        let level = if has_chosen { Difference } else { Obstacle };
+        notes.add(level, "encryption", name, cause, CONFIGURE_ADVICE);
     }
 
     if is_validated(in_source) && !is_validated(in_destination) {
@@ -622,6 +639,24 @@ fn compare_users(notes: &mut Notes, source: &Side, destination: &Side, accepted:
                 "add them with vltava configs --alter: passwords cannot be read from a cluster";
             notes.add(Obstacle, "users", user, "users who cannot log in at the destination", next);
         }
+        for user in in_destination.difference(in_source) {
+            check_leftover_user(notes, user, source, accepted);
+        }
+    }
+}
+
+/// Notes a `user` that only the destination has, if the source has ACLs for it. It may have been deleted
+/// at the source to end its access, and no link copies that.
+fn check_leftover_user(notes: &mut Notes, user: &str, source: &Side, accepted: &Accepted) {
+    let Some((name, _)) = user.rsplit_once(" (") else { return };
+    let principal = format!("User:{name}");
+    let has_acls = source.acls.iter().flatten().flatten().any(|acl| acl.principal == principal);
+    let has_other_mechanism =
+        source.users.iter().flatten().any(|other| other.starts_with(&format!("{name} (")));
+    if has_acls && !has_other_mechanism && !accepted.has_user(name) {
+        let cause = "users of the source's ACLs who have a password only at the destination";
+        let next = "delete them here too if they were deleted at the source; see --ignore-user";
+        notes.add(Obstacle, "users", user, cause, next);
     }
 }
 

@@ -16,11 +16,12 @@ use super::mirrors::{escaped, say};
 use super::takeover::check::report::{Findings, Level, Report};
 use super::{mirrors, schemas};
 use judge::Accepted;
-use look::{Asked, Schemas};
+use look::{Asked, Names, Schemas};
 use vltava_client::mirrors::{copier_status, describe, questions, source_user};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::mirrors::link::{ACCEPT_MASKED, BOOTSTRAP, Link};
 use vltava_protocol::mirrors::questions::MirroredQuestion;
+use vltava_protocol::mirrors::state::{Described, Phase};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::clients::registry;
 use vltava_tools::help::commands::copies::LINK as TOOL;
@@ -106,10 +107,19 @@ pub(super) async fn findings(
         };
 
     let mut topics = describe(cluster, None).await?;
+    // A topic is left out on purpose if the link excludes it, or if it has had any mirror. A switch
+    // itself names the topics that stay behind.
+    let filter = link.filter("topics");
+    let mut left_out = Names::from_iter(topics.iter().map(|described| described.topic.clone()));
+    let names = source.topics.keys();
+    left_out.extend(names.filter(|name| switched.is_some() || filter.excludes(name)).cloned());
+
     topics.retain(|described| {
         described.mirror.link == link.name
             && switched.is_none_or(|names| names.binary_search(&described.topic).is_ok())
     });
+
+    check_source_id(source_cluster, &topics).await?;
 
     // The destination need not have the users of `--ignore-user`, nor the one that the link logs in as.
     let ignored = parsed
@@ -120,6 +130,7 @@ pub(super) async fn findings(
         remote_topics: link.filter("remote.topics"),
         source_users: ignored.chain(source_user(cluster, &link.name).await?).collect(),
         masked_records: link.is_on(ACCEPT_MASKED),
+        left_out,
     };
 
     let mut findings = judge::judge(&source, &destination, &topics, &accepted);
@@ -135,6 +146,20 @@ pub(super) async fn findings(
     }
     let may_hide_obstacles = judge::may_hide_obstacles(&findings, registries.is_some());
     Ok((findings, may_hide_obstacles))
+}
+
+/// Fails if `source` is another cluster than the one from which the running `mirrors` copy.
+async fn check_source_id(source: &mut Cluster, mirrors: &[Described]) -> Result<(), Failure> {
+    let id = source.metadata(Some(&[]), false).await.map_err(at_source)?.cluster_id;
+    let id = id.unwrap_or_default();
+    let mut running = mirrors.iter().filter(|described| described.mirror.phase != Phase::Stopped);
+    match running.find(|described| described.mirror.source_cluster != id) {
+        Some(Described { topic, mirror, .. }) => Err(Failure::new(format!(
+            "the source's address leads to the cluster {id}, but {topic} is mirrored from {}",
+            mirror.source_cluster
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The properties for the registry in the option `url`, or else in the profile; none if neither names one.

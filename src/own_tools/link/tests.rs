@@ -60,7 +60,12 @@ fn set(side: &mut Side, key: &str, value: &str) {
 fn accepted(remote: &str) -> Accepted {
     let settings = [(REMOTE_TOPICS.to_owned(), remote.to_owned())].into();
     let remote_topics = Link { settings, ..Link::default() }.filter("remote.topics");
-    Accepted { remote_topics, source_users: ["link".to_owned()].into(), masked_records: false }
+    Accepted {
+        remote_topics,
+        source_users: ["link".to_owned()].into(),
+        masked_records: false,
+        left_out: ["excluded".to_owned()].into(),
+    }
 }
 
 fn found(source: &Side, destination: &Side, mirror: Described) -> Vec<(Level, &'static str)> {
@@ -128,8 +133,10 @@ fn topics_that_are_not_copied_are_found() {
     assert_eq!(found(&side(), &side(), paused), [(Obstacle, "state")]);
     source.topics.insert("__consumer_offsets".to_owned(), Topic::default());
     assert!(found(&source, &side(), level()).is_empty());
-    source.topics.insert("u".to_owned(), Topic::default());
+    source.topics.insert("excluded".to_owned(), Topic::default());
     assert_eq!(found(&source, &side(), level()), [(Difference, "topics")]);
+    source.topics.insert("later".to_owned(), Topic::default());
+    assert_eq!(found(&source, &side(), level()), [(Obstacle, "topics"), (Difference, "topics")]);
 }
 
 #[test]
@@ -137,6 +144,8 @@ fn a_topic_that_is_encrypted_only_at_the_source_is_found() {
     let mut source = side();
     let mut destination = side();
     set(&mut source, "encryption.key", "east");
+    assert_eq!(found(&source, &destination, level()), [(Obstacle, "encryption")]);
+    set(&mut destination, "encryption.key", "none");
     assert_eq!(found(&source, &destination, level()), [(Difference, "encryption")]);
     set(&mut destination, "encryption.key", "west");
     assert!(found(&source, &destination, level()).is_empty());
@@ -199,4 +208,16 @@ fn a_refused_request_is_not_a_success() {
     };
     assert!(is_blind(Side { acls: Err("denied".to_owned()), ..side() }));
     assert!(!is_blind(Side { clock_ms: None, ..side() }));
+}
+
+#[test]
+fn a_user_that_was_deleted_only_at_the_source_is_an_obstacle() {
+    let acl = Acl { principal: "User:gone".to_owned(), ..Acl::default() };
+    let source = Side { acls: Ok(Some([acl].into())), ..side() };
+    let with = |user: &str| {
+        let users = ["one".to_owned(), format!("{user} (SCRAM-SHA-512)")].into();
+        found(&source, &Side { users: Ok(users), ..source.clone() }, level())
+    };
+    assert_eq!(with("gone"), [(Obstacle, "users")]);
+    assert!(with("local").is_empty());
 }

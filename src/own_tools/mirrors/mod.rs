@@ -38,7 +38,7 @@ const ACTIONS: [&str; 12] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe", "switch"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const ACTIONS_BY_OPTION: [(&str, &[&str]); 20] = [
+const ACTIONS_BY_OPTION: [(&str, &[&str]); 21] = [
     ("as", &["start"]),
     ("mirror-config", &["create", "alter", "switch"]),
     ("delete-config", &["alter"]),
@@ -52,6 +52,7 @@ const ACTIONS_BY_OPTION: [(&str, &[&str]); 20] = [
     ("cancel", &["switch"]),
     ("keep-listener", &["switch"]),
     ("ignore-user", &["switch"]),
+    ("ignore-group", &["switch"]),
     ("allow-unchecked", &["switch"]),
     ("fence", &["stop"]),
     ("no-fence", &["stop"]),

@@ -13,11 +13,13 @@ use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::mirrors::{self, Action};
 use vltava_protocol::mirrors::link::{ACCEPT_MASKED, Link};
-use vltava_protocol::mirrors::state::{Described, Phase, State};
+use vltava_protocol::mirrors::state::{Described, Handover, Phase, State};
 use vltava_security::vocabulary::spelled;
 use vltava_tools::argparse::Parsed;
 
 const TIMEOUT_SECONDS: u64 = 120;
+/// How long a source that answers may take to be fenced.
+const FENCE_MAX: Duration = Duration::from_secs(15);
 /// The most topics that the advice on `--fence` names.
 const NAMED_MAX: usize = 10;
 /// The interval between progress messages about the partitions that hold up a mirror's stop.
@@ -37,7 +39,7 @@ pub(super) async fn stop(
         return Err(Failure::new(format!("cluster mirror '{link_name}' has no such topic")));
     }
 
-    let action = stop_action(parsed, cluster, &link, &topics).await;
+    let action = stop_action(parsed, cluster, &link, &topics).await?;
     let is_graceful = action == Action::Stop;
     if is_graceful && !link.is_on(ACCEPT_MASKED) {
         check_no_fields_are_lost(&topics)?;
@@ -63,6 +65,10 @@ pub(super) async fn stop(
         ));
     }
 
+    if parsed.has("fence") {
+        await_fences(cluster, link_name, &stopped).await?;
+    }
+
     // The topics that have stopped during this command, but not gracefully.
     let unconfirmed = loss::unconfirmed(&topics, &stopped);
     if is_graceful && !unconfirmed.is_empty() {
@@ -77,33 +83,75 @@ pub(super) async fn stop(
     Ok(if are_all_stopped { 0 } else { FAILED })
 }
 
-/// Chooses the kind of stop for `topics`: by the options, or else by whether the source answers.
+/// Chooses the kind of stop for `topics`. A failover from a source that answers needs an option.
 async fn stop_action(
     parsed: &Parsed,
     cluster: &mut Cluster,
     link: &Link,
     topics: &[Described],
-) -> Action {
+) -> Result<Action, Failure> {
     if !parsed.has("now") {
-        return Action::Stop;
+        return Ok(Action::Stop);
     }
     if parsed.has("fence") {
         // A mirror that has stopped earlier may be a copy for tests. Its source is fenced only if
         // the operator has chosen the topics, and not as a side effect of a later failover.
-        return if parsed.has("topics") { Action::Fence } else { Action::StopNow };
+        return Ok(if parsed.has("topics") { Action::Fence } else { Action::StopNow });
     }
 
     // A topic with a prefix does not take the place of its source, which is therefore never fenced.
     let has_nothing_to_fence = link.prefix().is_some() || !topics.iter().any(is_copying);
     if parsed.has("no-fence") || has_nothing_to_fence {
-        return Action::Detach;
+        return Ok(Action::Detach);
     }
 
-    // A failover must not depend on this question, and must not stop the source on a guess.
-    mirrors::failover_action(cluster, &link.name).await.unwrap_or_else(|error| {
-        complain(&format!("warning: it is not known whether the source answers: {error}\n"));
-        Action::Detach
-    })
+    let why = match mirrors::is_source_silent(cluster, &link.name).await {
+        Ok(true) => return Ok(Action::StopNow),
+        Ok(false) => "the source still answers".to_owned(),
+        Err(error) => format!("the source may still answer ({error})"),
+    };
+    Err(Failure::new(format!(
+        "nothing is stopped, because {why}, and both clusters would take writes. Add --fence if its clients are to \
+         move here, or --no-fence if it is to go on taking writes"
+    )))
+}
+
+/// Waits until the sources of the `stopped` topics are fenced, and fails if one goes on taking writes.
+/// A source that is silent takes none, and is fenced when it returns.
+async fn await_fences(
+    cluster: &mut Cluster,
+    link_name: &str,
+    stopped: &[Described],
+) -> Result<(), Failure> {
+    let awaited: BTreeSet<_> = stopped.iter().map(|described| &described.topic).collect();
+    let began = Instant::now();
+    let mut is_known_to_answer = false;
+    loop {
+        let mut unfenced = mirrors::stored(cluster, None).await?;
+        unfenced.retain(|described| {
+            awaited.contains(&described.topic)
+                && matches!(
+                    described.mirror.handover,
+                    Some(Handover::FenceDue | Handover::Unfenced)
+                )
+        });
+        if unfenced.is_empty()
+            || (!is_known_to_answer && mirrors::is_source_silent(cluster, link_name).await?)
+        {
+            return Ok(());
+        }
+        is_known_to_answer = true;
+
+        let is_due = |described: &Described| described.mirror.handover == Some(Handover::FenceDue);
+        if !unfenced.iter().any(is_due) || began.elapsed() >= FENCE_MAX {
+            return Err(Failure::new(format!(
+                "the source is not fenced, so both clusters take writes to {}. Keep producers away from the source. A \
+                 fence needs a source that runs Vltava, and AlterConfigs on its topics for the link's user",
+                command::list(unfenced.iter().map(|described| described.topic.clone()))
+            )));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 fn is_copying(described: &Described) -> bool {

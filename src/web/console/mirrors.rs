@@ -15,6 +15,8 @@ use vltava_protocol::mirrors::state::Described;
 pub(super) struct Change {
     topic: String,
     action: String,
+    /// For a failover: whether the source is fenced, if the operator has said so.
+    fence: Option<bool>,
 }
 
 fn topic_to_json(described: &Described) -> Value {
@@ -80,11 +82,23 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(json!({"mirrors": rows, "notes": notes}))
 }
 
-/// Chooses the failover of `topic`, which fences its source only if that is known to be silent.
-async fn failover_action(cluster: &mut Cluster, topic: &str) -> Result<Action, Fault> {
-    let stored = mirrors::stored(cluster, Some(topic)).await?;
-    let Some(described) = stored.first() else { return Ok(Action::Detach) };
-    Ok(mirrors::failover_action(cluster, &described.mirror.link).await?)
+/// Chooses the kind of failover. Unless the source is silent, the operator must say whether it is fenced.
+async fn failover_action(cluster: &mut Cluster, asked: &Change) -> Result<Action, Fault> {
+    if let Some(fence) = asked.fence {
+        return Ok(if fence { Action::StopNow } else { Action::Detach });
+    }
+
+    let stored = mirrors::stored(cluster, Some(&asked.topic)).await?;
+    // A topic with a prefix does not take the place of its source.
+    let Some(described) = stored.iter().find(|described| described.mirror.source_name.is_none())
+    else {
+        return Ok(Action::Detach);
+    };
+    if mirrors::is_source_silent(cluster, &described.mirror.link).await? {
+        return Ok(Action::StopNow);
+    }
+    let why = "The source still answers, and both clusters would take writes. Choose whether it is fenced.";
+    Err(Fault::wrong(why.to_owned()))
 }
 
 /// Changes a mirrored topic. No action here removes records: that needs the command line, which previews them.
@@ -94,7 +108,7 @@ pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Valu
         "resume" => Action::Resume,
         "recover" => Action::Recover,
         "stop" => Action::Stop,
-        "stop-now" => failover_action(cluster, &asked.topic).await?,
+        "stop-now" => failover_action(cluster, asked).await?,
         other => return Err(Fault::wrong(format!("There is no action {other:?}."))),
     };
     mirrors::change(cluster, &asked.topic, action).await?;

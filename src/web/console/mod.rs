@@ -89,7 +89,7 @@
 //! | `acts` | | as `vltava undo --json` |
 //! | `act-undo` | `id`, perhaps `name`, and the `confirmed` plan | `plan`, and whether it is `done` |
 //! | `mirrors` | | `mirrors`: the links to other clusters, with their topics and partitions |
-//! | `mirror-change` | `topic`, `action`: `pause`, `resume`, `recover`, `stop` or `stop-now` | |
+//! | `mirror-change` | `topic`, `action`: `pause`, `resume`, `recover`, `stop` or `stop-now`, `fence` | |
 //!
 //! # Invariants
 //!

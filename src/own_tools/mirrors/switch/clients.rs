@@ -126,14 +126,17 @@ fn shared_addresses(
     shared
 }
 
-/// Names the consumer groups whose members have partitions without a committed offset. A member
-/// joins anew after the switch, and then has only `auto.offset.reset` to find its position there.
+/// Names the consumer groups whose members have partitions of the sorted `topics` without a committed
+/// offset. A member joins anew after the switch, and then has only `auto.offset.reset` to find its
+/// position there. That is an obstacle, unless the group is among the `ignored`.
 ///
 /// The switch cannot commit a position for it, because the broker does not know how far the member
 /// has processed the records.
 pub(super) async fn judge_members(
     findings: &mut Findings,
     source: &mut Cluster,
+    topics: &[String],
+    ignored: &[String],
 ) -> Result<(), ClientError> {
     let mut uncommitted = Vec::new();
     for listed in groups::every_group(source).await? {
@@ -148,18 +151,29 @@ pub(super) async fn judge_members(
 
         let offsets = committed(source, &group.name, None).await?;
         let mut assigned = group.members.iter().flat_map(groups::Member::partitions);
-        if assigned.any(|partition| !offsets.contains_key(&partition)) {
+        let lacks_offset = assigned.any(|partition| {
+            topics.binary_search(&partition.topic).is_ok() && !offsets.contains_key(&partition)
+        });
+        if lacks_offset {
             uncommitted.push(group.name);
         }
     }
 
-    if !uncommitted.is_empty() {
+    let (accepted, refused): (Vec<_>, Vec<_>) =
+        uncommitted.into_iter().partition(|group| ignored.contains(group));
+    let cause = "their members have partitions without a committed offset: with auto.offset.reset=latest they skip \
+                 the records that arrive while they join again";
+    if !refused.is_empty() {
+        let next = "let them commit for all their partitions; --ignore-group accepts a group that resets to earliest, \
+                    or may skip records";
+        findings.obstacle("offsets", list_some(refused), cause, next);
+    }
+    if !accepted.is_empty() {
         findings.difference(
             "offsets",
-            list_some(uncommitted),
-            "their members have partitions without a committed offset: with auto.offset.reset=latest they skip \
-             the records that arrive while they join again",
-            "let them commit for all their partitions, or pause the producers for the switch",
+            list_some(accepted),
+            cause,
+            "pause the producers for the switch",
         );
     }
     Ok(())

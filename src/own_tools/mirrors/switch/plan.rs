@@ -90,10 +90,12 @@ pub(super) async fn make(
         judge_doubtful_topics(&mut findings, parsed, sides, link, &order.topics)?;
         judge_clients(&mut findings, source, destination, &order.terms).await?;
         judge_group_settings(&mut findings, source, destination).await?;
-        if let Err(error) = judge_members(&mut findings, source).await {
-            let next = "ask as a user who may describe the groups";
-            findings.unchecked("offsets", "the members of groups", error.to_string(), next);
-        }
+    }
+    let ignored_groups = parsed.values("ignore-group");
+    if let Err(error) = judge_members(&mut findings, source, &order.topics, ignored_groups).await {
+        let level = if parsed.has("allow-unchecked") { Level::Unchecked } else { Level::Obstacle };
+        let next = "ask as a user who may describe the groups, or see --allow-unchecked";
+        findings.add(level, "offsets", "the members of groups", error.to_string(), next);
     }
 
     let mut comparison =

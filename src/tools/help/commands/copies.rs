@@ -270,6 +270,9 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
             opt("--ignore-user NAME",
                 "A user that only the source needs, and that the check before the switch ignores. \
                  May be repeated."),
+            opt("--ignore-group NAME",
+                "Switch although this group's members have partitions without a committed offset, \
+                 where auto.offset.reset=latest skips records. May be repeated.").newer(),
             opt("--allow-unchecked",
                 "Switch even if a cluster does not reveal everything that the check before the \
                  switch compares."),
@@ -277,14 +280,14 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
         ("Stopping and recovering", &[
             opt("--now",
                 "With --stop: fail over, without waiting for the source. Records that have not \
-                 arrived are lost. A source that answers goes on taking writes. A source that does \
-                 not answer is fenced when it returns, so that it refuses writes."),
+                 arrived are lost. A source that does not answer is fenced when it returns, so that \
+                 it refuses writes. If the source answers, add --fence or --no-fence."),
             opt("--fence",
                 "With --now: fence the source even if it answers. With --topics, this also fences \
                  the source of mirrors that have stopped before."),
             opt("--no-fence",
-                "With --now: do not fence the source even if it does not answer. Use this if you \
-                 made the copy for a test."),
+                "With --now: let the source go on taking writes. Use this if you made the copy for \
+                 a test."),
             opt("--timeout SECONDS",
                 "How many seconds to wait for --stop (default: 120) or --switch (default: 30). \
                  After the timeout, a stop continues in the cluster, and a switch is rolled back."),

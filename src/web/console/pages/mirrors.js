@@ -17,6 +17,11 @@ const ACTIONS = {
   stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
   "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted. A source that does not answer is fenced when it returns."],
 };
+/**
+ * What a failover may do with its source, and whether that fences it.
+ * @type {Record<string, boolean | null>}
+ */
+const FENCES = { "is gone": null, "is fenced, and refuses writes": true, "goes on taking writes": false };
 /** @type {Record<string, string[]>} */
 const BY_PHASE = {
   mirroring: ["pause", "stop", "stop-now"],
@@ -46,8 +51,10 @@ const span = (ms) => (ms === null ? "" : duration(Number(ms)));
  */
 async function change(topic, action, again) {
   const [submit, text] = ACTIONS[action];
-  const run = () => call("mirror-change", { topic, action });
-  if (await ask({ title: `${submit}: ${topic}`, text, submit, danger: action.startsWith("stop"), run })) {
+  const fields = action === "stop-now" ? [{ name: "source", label: "The source", options: Object.keys(FENCES) }] : [];
+  /** @param {Record<string, string>} values */
+  const run = ({ source }) => call("mirror-change", { topic, action, fence: FENCES[source] ?? null });
+  if (await ask({ title: `${submit}: ${topic}`, text, fields, submit, danger: action.startsWith("stop"), run })) {
     note("The cluster has accepted the change.");
     again();
   }
