@@ -4,7 +4,7 @@
 //! The text is full of passwords. An error names only what cannot be a part of one: the name of a known option, or the
 //! first login module and its flag, which stand before every password.
 //!
-//! `${NAME}` in a JAAS file is replaced by the Java system property `-DNAME=…`, or left as it is if that is not set.
+//! `${NAME}` in a JAAS file is replaced by the Java system property `-DNAME=…`, which must be set.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -127,7 +127,10 @@ fn load_file(
         if let Some(mut modules) = section {
             // Replace `${NAME}` by Java's system properties.
             for value in modules.iter_mut().flat_map(|module| module.options.values_mut()) {
-                *value = expanded(value, &property);
+                // The text of a placeholder is no secret, so it must never serve as a password.
+                *value = expanded(value, &property).ok_or_else(|| {
+                    format!("the JAAS file {path} has a ${{NAME}} that no -DNAME=VALUE defines")
+                })?;
             }
             return Ok(modules);
         }
@@ -145,7 +148,8 @@ fn load_file(
 
 /// The path in the system property that names the JAAS file. It may be a `file:` URL, and may start with `=`.
 fn path_of(named: &str) -> String {
-    let named = expanded(named.strip_prefix('=').unwrap_or(named), &property);
+    let named = named.strip_prefix('=').unwrap_or(named);
+    let named = expanded(named, &property).unwrap_or_else(|| named.to_owned());
     match named.strip_prefix("file:") {
         Some(rest) => rest.strip_prefix("//localhost").unwrap_or(rest).replace("%20", " "),
         None => named,
@@ -162,15 +166,18 @@ fn property(name: &str) -> Option<String> {
     })
 }
 
-/// The text with the value of each property in the place of `${NAME}`.
-fn expanded(text: &str, property: &dyn Fn(&str) -> Option<String>) -> String {
+/// The text with the value of each property in the place of `${NAME}`; `None` if one is not set.
+fn expanded(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     let mut pieces = text.split("${");
     let mut result = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let replaced = piece.split_once('}').and_then(|(name, rest)| Some(property(name)? + rest));
-        result += &replaced.unwrap_or_else(|| format!("${{{piece}"));
+        // As in Java, `${{` and a `${` that is never closed are ordinary characters.
+        result += &match piece.split_once('}') {
+            Some((name, rest)) if !name.starts_with('{') => property(name)? + rest,
+            _ => format!("${{{piece}"),
+        };
     }
-    result
+    Some(result)
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -527,7 +534,9 @@ mod tests {
     #[test]
     fn java_properties_are_expanded_in_values() {
         let property = |name: &str| (name == "secret").then(|| "word".to_owned());
-        assert_eq!(expanded("a${secret}$b${other}${secret}${", &property), "aword$b${other}word${");
+        let text = expanded("a${secret}$b${{other}}${secret}${", &property);
+        assert_eq!(text.as_deref(), Some("aword$b${{other}}word${"));
+        assert_eq!(expanded("${other}", &property), None);
     }
 
     #[test]
