@@ -200,7 +200,7 @@ def test_ranges_count_records_and_not_offsets(
     assert len(printed(f"{committed} --last 99")) == len(printed(f"{committed} --exit-at-end")) == 8
     assert printed("ranges --last 2") == ["49", "51"]
     assert printed(f"{committed} --since {start + 2000} --until {start + 6000}") == ["02", "03", "04", "05"]
-    assert printed(f"{committed} --until {start + 2000}") == ["01"]
+    assert printed(f"{committed} --until {start + 2000}") == ["00", "01"]
     assert printed(f"{committed} --until {start + 2000} --exit-at-end") == ["00", "01"]
     assert printed("ranges --since 1s --exit-at-end") == printed("ranges --last 0") == []
 

@@ -68,7 +68,7 @@ def test_a_node_that_comes_back_without_its_records_is_a_surprise(tmp_path: Path
 
 def test_the_way_back_finds_encrypted_files_without_a_check(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
     (keys := tmp_path / "keys").write_text(f"k = {base64.b64encode(os.urandom(32)).decode()}\n")
-    node = own_node_with(f"encryption.keys.location={keys}")
+    node = own_node_with(f"encryption.keys.location={keys}", "schema.registry.listener=")
 
     def run(line: str) -> subprocess.CompletedProcess[str]:
         return tool(*line.split(), "-b", node.address)

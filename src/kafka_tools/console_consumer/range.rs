@@ -104,9 +104,7 @@ impl Range {
             since,
             until,
             before_offset,
-            // A search stops at the present end of the partitions, unless `--until` gives it an
-            // end.
-            exits_at_end: given.has("exit-at-end") || (searches && !given.has("until")),
+            exits_at_end: given.has("exit-at-end") || searches,
             follows: given.has("follow"),
         }))
     }
@@ -144,9 +142,6 @@ impl Range {
         let window = Window {
             since: self.since,
             until: self.until,
-            // Timestamps need not be in order. With `--exit-at-end`, a record from `--until` on is
-            // only left out. Otherwise it ends its partition.
-            stops_at_until: !self.exits_at_end,
             ends: window_ends,
             is_in_group: settings.group.is_some() && settings.auto_commit,
         };

@@ -24,9 +24,8 @@ pub(super) type Ends = RefCell<BTreeMap<TopicPartition, Offset>>;
 #[derive(Default)]
 pub(super) struct Window {
     pub(super) since: Option<Millis>,
+    /// A record from this time on does not end its partition, because older ones may follow it.
     pub(super) until: Option<Millis>,
-    /// Whether the first record from `until` on ends its partition. Otherwise it is only left out.
-    pub(super) stops_at_until: bool,
     /// `None` if the window never ends.
     pub(super) ends: Option<Ends>,
     /// Whether positions are committed, so that the position of a finished partition must not move.
@@ -90,11 +89,11 @@ impl Source for Part<'_> {
         &self,
         mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<i16>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
-        let Window { since, until, stops_at_until, .. } = *self.window;
+        let Window { since, until, .. } = *self.window;
         let mut is_over = false;
         let next = self.chunk.records(|header, record| {
             let is_late = until.is_some_and(|until| record.timestamp >= until);
-            is_over = record.offset >= self.end || (is_late && stops_at_until);
+            is_over = record.offset >= self.end;
             if is_over {
                 ControlFlow::Break(())
             } else if is_late || since.is_some_and(|since| record.timestamp < since) {

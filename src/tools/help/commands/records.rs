@@ -147,9 +147,8 @@ pub const CONSOLE_CONSUMER: Program = Program::new("vltava console-consumer",
                 "Start at this time: an age (90s, 15m, 2h, 7d), a date or time (2026-03-01, \
                  2026-03-01T08:00), or milliseconds since 1970. A time without a zone is in UTC."),
             opt("--until TIME",
-                "Stop reading each partition at its first record at or after this time, or at its \
-                 current end. With --exit-at-end: read on to the end, to find records that arrived \
-                 late."),
+                "Print only the records from before this time, and end. Each partition is read to \
+                 its current end, because records may have arrived late."),
             opt("--before-offset OFFSET",
                 "With --partition: print only the records before this offset, and end.").newer(),
             opt("--exit-at-end",
