@@ -19,6 +19,9 @@ use vltava_metadata::{masks, tables};
 const PROTECTING: [&str; 4] =
     ["diskless.enable", "encryption.key", "masked.tags", "remote.storage.enable"];
 
+/// Stands in the record for a given value that must not be stored, and matches any value.
+const WITHHELD: &str = "${…}";
+
 /// The settings that a topic can get only when it exists.
 pub(crate) const LATE: [&str; 2] = [masks::SECRET, tables::UNMASKED_TAGS];
 
@@ -78,8 +81,9 @@ impl Change {
         current: &Settings,
         defaults: Option<&Config>,
     ) {
-        let has_given_value =
-            current.get(key).is_some_and(|present| given.values.contains(present));
+        let has_given_value = current.get(key).is_some_and(|present| {
+            given.values.contains(present) || given.values.contains(WITHHELD)
+        });
         if has_given_value {
             let old = self.applied_to(current);
             let mut new = old.clone();
@@ -123,6 +127,15 @@ impl Overrides {
         let is_adopted =
             wanted.iter().any(|(key, text)| current.get(key) != Some(&normalized(key, text)));
         Self { is_adopted, ..Self::default() }
+    }
+
+    /// Forgets which values the settings `keys` were given.
+    pub(super) fn withhold<'a>(&mut self, keys: impl Iterator<Item = &'a String>) {
+        for key in keys {
+            if let Some(given) = self.given.get_mut(key) {
+                given.values = [WITHHELD.to_owned()].into();
+            }
+        }
     }
 
     /// Whether the setting `key` has been given to the topic.

@@ -122,6 +122,12 @@ impl Plan {
 
         let mut plan = planner.plan;
         plan.steps.sort_by(|a, b| a.item.cmp(&b.item));
+        // The readers of the state topic get no value of a reference.
+        for (item, note) in plan.during.iter_mut().chain(&mut plan.after) {
+            if let Some(written) = wanted.written.get(&item.entry()) {
+                note.settings.withhold(written.keys());
+            }
+        }
         Ok(plan)
     }
 

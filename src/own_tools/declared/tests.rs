@@ -647,7 +647,10 @@ fn no_plan_or_error_shows_the_value_of_a_reference() {
         assert!(!text.contains("hush") && !text.contains("former"), "{text}");
         assert_eq!(text.matches(&reference).count(), count, "{text}");
     }
-    assert_eq!(Cluster::with(&yaml).plan(&declared("hush")), "");
+    let applied = Cluster::with(&yaml);
+    assert_eq!(applied.plan(&declared("hush")), "");
+    assert!(applied.notes.values().all(|note| !note.contains("hush")), "{:?}", applied.notes);
+    assert!(applied.plan("topics: {t: {}}").contains("-> (inherited)"));
 
     let prefixed =
         format!("links: {{l: {{config: {{mirror.topic.prefix: '{reference}'}}, topics: [t]}}}}");
