@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::builders::delete_records;
 use super::harness::{Node, TWO_DISKS, config, environment, formatted, run};
 use super::peer::Peer;
@@ -92,7 +94,7 @@ fn a_full_disk_is_reported_and_deletions_free_space_at_once() {
         let entries = || files.list(Path::new("/data")).expect("it is there");
         let gone = until(|| entries().iter().all(|entry| !entry.name.starts_with("topic")));
         // The timeout is below `file.delete.delay.ms`. In-memory files free no space when they are removed.
-        tokio::time::timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
+        timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
         files.set_capacity(None);
         until(|| unready(&node.parts).is_empty()).await;
         node.stop().await;
@@ -110,6 +112,7 @@ fn what_an_earlier_process_has_deleted_frees_a_full_disk_at_once() {
             ("undo.window.ms", "0"),
         ]);
         let files = formatted(&config);
+        files.set_capacity(Some(1 << 20));
         let node = Node::start(config.clone(), environment(&files)).await;
         let client = with_topic(&node).await;
         for topic in ["emptied", "deleted"] {
@@ -131,10 +134,10 @@ fn what_an_earlier_process_has_deleted_frees_a_full_disk_at_once() {
         let has_segment =
             || files.len(Path::new("/data/emptied-0/00000000000000000000.log")).is_ok();
         assert!(has_deleted_dir() && has_segment());
-        files.set_capacity(Some(files.used() + (1 << 20)));
         while node.try_append("topic", 0, &"x".repeat(50_000)).await.0 == ErrorCode::None {}
-        until(|| !has_deleted_dir()).await;
-        until(|| !has_segment()).await;
+        let soon = Duration::from_secs(50);
+        timeout(soon, until(|| !has_deleted_dir())).await.expect("the deleted topic is removed");
+        timeout(soon, until(|| !has_segment())).await.expect("the deleted records are removed");
         files.set_capacity(None);
         node.stop().await;
     });

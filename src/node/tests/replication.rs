@@ -290,8 +290,12 @@ async fn follower_and_leader(split: &Split, own: &[(&str, &str)]) -> [(Node, Mem
 fn a_follower_yields_for_a_missing_segment_that_nobody_reads() {
     run(async {
         let (split, controller) = Split::start(&[]).await;
-        let own = [SMALL_SEGMENTS[0], ("log.initial.task.delay.ms", "0")];
-        let own = [&own[..], &[("log.retention.check.interval.ms", "50")]].concat();
+        let own = [
+            SMALL_SEGMENTS[0],
+            ("log.retention.ms", "-1"),
+            ("log.retention.check.interval.ms", "50"),
+            ("log.initial.task.delay.ms", "0"),
+        ];
         let [(follower, files), (leader, _)] = follower_and_leader(&split, &own).await;
         for _ in 0..3 {
             leader.append_value("t", 0, &"x".repeat(600_000)).await;
