@@ -19,7 +19,8 @@ pools:
   broker: {roles: [broker], replicas: 0, firstId: 200}
 
 # Settings of all nodes, as in server.properties. A change restarts them one by one. Quote numbers above 2^53.
-# `log.flush.interval.messages: 1` syncs each record before it is acknowledged, for replicas that can all lose power.
+# The chart sets log.flush.interval.messages=1, so acknowledged records survive a power failure of all nodes.
+# Pass secrets in `env`, and refer to them here as ${env:NAME}.
 config: {}
 # Variables, volumes and mounts for the nodes, as in a pod. A setting can use a variable as ${env:NAME}.
 env: []

@@ -45,6 +45,7 @@ three, because a change restarts the pool. The pod adds its id, its rack and its
   "metrics.prometheus.listener" ":9404"
   "default.replication.factor" $replicas
   "min.insync.replicas" $inSync
+  "log.flush.interval.messages" 1
   "offsets.topic.replication.factor" $replicas
   "transaction.state.log.replication.factor" $replicas
   "transaction.state.log.min.isr" $inSync
