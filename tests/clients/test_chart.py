@@ -102,6 +102,7 @@ def test_no_template_asks_the_cluster() -> None:
         (r"config.node\.id=1", "node.id"),
         (r"pools.node.config.config\.providers=file", "config.providers"),
         ("env[0].name=KAFKA_CONFIG_PROVIDERS", "KAFKA_CONFIG_PROVIDERS"),
+        (r"config.console\.oidc\.client\.secret=hunter2", "console.oidc.client.secret is a secret"),
         ("tls.enabled=true", "tls.secret"),
         ("tls.secret=own", "tls.enabled"),
         ("users.ann.acls=null", "users"),
@@ -126,6 +127,7 @@ def test_the_settings_of_each_pool_pass_config_check(case: str, secret: Path, tm
         name, container = pool["metadata"]["name"], pool["spec"]["template"]["spec"]["containers"][0]
         advertised = next(one["value"] for one in container["env"] if one["name"] == "KAFKA_ADVERTISED_LISTENERS")
         text = settings(pool)
+        assert "log.flush.interval.messages=1\n" in text
         text += f"\nnode.id=0\nadvertised.listeners={advertised}\n"
         # The same settings, with the folders, hosts and ports of this machine.
         text = re.sub("/etc/vltava|/var/lib/kafka/data", str(tmp_path), text).replace("{address}", "localhost:9094")

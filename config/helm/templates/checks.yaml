@@ -48,6 +48,15 @@
   {{- range $own }}
     {{- if hasKey $pool.config . }}{{ fail (printf "config: %s belongs to the chart, which derives it from other values" .) }}{{ end }}
   {{- end }}
+  {{- /* The settings end up in the pods' annotations, which far more people may read than Secrets. */}}
+  {{- range $key, $value := $pool.config }}
+    {{- $text := $value | default "" | toString }}
+    {{- $isSecret := regexMatch "[.](password|passphrase|secret|secret[.](id|key|access[.]key)|account[.]key|keystore[.]key|connection[.]string|credential|token)$|^capture[.]passwords$" $key }}
+    {{- $hasSecret := and (hasSuffix "jaas.config" $key) (regexMatch "(?i)(password|secret|user_[^ =]+) *=" $text) }}
+    {{- if and $text (or $isSecret $hasSecret) (not (contains "${" $text)) }}
+      {{- fail (printf "config: %s is a secret, which the pods' annotations would show: pass it in env, and refer to it as ${env:NAME}" $key) }}
+    {{- end }}
+  {{- end }}
   {{- range $key := list "default.replication.factor" "offsets.topic.replication.factor" "transaction.state.log.replication.factor" }}
     {{- if gt (get $pool.config $key | default 0 | int) (int $brokers) }}
       {{- fail (printf "config: %s is more than the %d brokers" $key $brokers) }}
