@@ -234,8 +234,13 @@ fn is_formatted(folder: &str, read: Read<'_>) -> bool {
     read(&format!("{folder}/meta.properties")).is_some()
 }
 
-/// Adds the [`PACKAGED`] settings, and warns if they put a cluster's data on one node.
+/// Adds the [`PACKAGED`] settings, and warns if they put a cluster's data on one node. Three combined nodes keep
+/// Kafka's defaults instead, which replicate offsets and transactions.
 fn add_packaged_settings(start: &mut Start) {
+    if is_one_of_three_combined(start) {
+        return;
+    }
+
     let mut unreplicated = Vec::new();
     for (name, value) in PACKAGED {
         if !start.settings.contains_key(name) && name.ends_with("factor") {
@@ -248,6 +253,19 @@ fn add_packaged_settings(start: &mut Start) {
         let names = unreplicated.join(", ");
         start.warnings.push(format!("as in bitnami/kafka, these settings default to 1: {names}"));
     }
+}
+
+/// Whether the node has both roles, and knows of at least three controllers.
+fn is_one_of_three_combined(start: &Start) -> bool {
+    let setting = |name: &str| start.settings.get(name);
+    let has_both_roles =
+        setting("process.roles").is_some_and(|roles| list_items(roles).count() == 2);
+    let lists = [
+        setting("controller.quorum.voters"),
+        setting("controller.quorum.bootstrap.servers"),
+        start.initial_controllers.as_ref(),
+    ];
+    has_both_roles && lists.into_iter().flatten().any(|list| list_items(list).count() >= 3)
 }
 
 /// Makes a broker of a cluster sync each record, unless a setting says otherwise: all containers may lose their power
