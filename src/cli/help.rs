@@ -276,7 +276,8 @@ const FORMAT: Program = Program::new("format",
                 "Set one feature to a level other than the release's. May be repeated."),
             opt("--add-scram -S CREDENTIAL",
                 "Create a SCRAM user who can log in from the first start, such as \
-                 'SCRAM-SHA-512=[name=admin,password=SECRET]'. May be repeated."),
+                 'SCRAM-SHA-512=[name=admin,password=SECRET]'. password-file=FILE reads the \
+                 password from a file, or with - from the standard input. May be repeated."),
         ]),
     ]);
 

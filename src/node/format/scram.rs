@@ -63,7 +63,10 @@ fn credential(
     };
     let salt = settings.remove("salt").map(|text| decode("salt", &text)).transpose()?;
     let iterations = parse_iterations(mechanism, settings.remove("iterations"))?;
-    let password = settings.remove("password");
+    let password = match settings.remove("password-file") {
+        Some(path) => Some(read_password(&path)?),
+        None => settings.remove("password"),
+    };
     let salted = settings
         .remove("saltedpassword")
         .map(|text| decode("saltedPassword", &text))
@@ -102,6 +105,19 @@ fn credential(
         iterations,
         ..Default::default()
     }))
+}
+
+/// Reads the first line of a file, or of the standard input for `-`. Unlike an argument, that is not shown in the list
+/// of processes.
+fn read_password(path: &str) -> Result<String, Failure> {
+    let text = if path == "-" {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(path)
+    };
+    let text =
+        text.map_err(|error| terse(format!("The password-file {path} cannot be read: {error}")))?;
+    Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
 /// Parses the number of iterations, and checks it against the limits of `mechanism`. The default is
@@ -143,4 +159,19 @@ fn random_salt() -> Vec<u8> {
 
 fn terse(message: impl Into<String>) -> Failure {
     Failure::Terse(message.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_can_come_from_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "secret\n").unwrap();
+        let user =
+            |password: &str| record(&format!("SCRAM-SHA-512=[name=a,salt=c2FsdA,{password}]")).ok();
+        let from_file = user(&format!("password-file={}", file.path().display()));
+        assert!(from_file.is_some() && from_file == user("password=secret"));
+    }
 }
