@@ -24,6 +24,8 @@ const PARTITIONS: &str = "num.partitions";
 pub(crate) const LEADER_RACKS: &str = "default.leader.racks";
 const DELETE: &str = "delete.topic.enable";
 const UNDO_WINDOW: &str = "undo.window.ms";
+const RETENTION: &str = "log.retention.ms";
+const FLUSH: &str = "log.flush.interval.messages";
 const RETENTION_DEFAULT_MS: i64 = 168 * 3_600_000;
 
 /// The setting that pauses all deletions.
@@ -105,8 +107,8 @@ pub fn has_own_rules(config: &Config, controller_file: &Settings) -> bool {
     })
 }
 
-/// The settings that a new cluster takes from this broker's file, because they are safer than those that it has got
-/// from its first controller. `controller_files` are those that the broker knows.
+/// The settings that a new cluster stores, because they are safer than those in force, and stand in the file of a role
+/// that does not apply them. `controller_files` are those that this broker knows.
 pub fn for_new_cluster(config: &Config, controller_files: &[Settings]) -> Settings {
     let mut settings = Settings::new();
     let file = in_file(config);
@@ -126,6 +128,19 @@ pub fn for_new_cluster(config: &Config, controller_files: &[Settings]) -> Settin
         && cluster_value(config, UNDO_WINDOW).is_none();
     if is_window_open && window_ms > 0 {
         settings.insert(UNDO_WINDOW.to_owned(), window_ms.to_string());
+    }
+
+    // A value of the broker itself is obeyed. The week of retention in the sample files does not count as one.
+    let is_open = |key: &str| match key {
+        RETENTION => !file.contains_key(key) && !config.is_set(key),
+        _ => !config.is_set(key),
+    };
+    for key in [RETENTION, FLUSH].into_iter().filter(|key| is_open(key)) {
+        let Some(value) = controller_files.first().and_then(|file| file.get(key)) else { continue };
+        let is_agreed = controller_files.iter().all(|file| file.get(key) == Some(value));
+        if is_agreed && may_keep_less(key, default_of(key), value) {
+            settings.insert(key.to_owned(), value.clone());
+        }
     }
     settings
 }
@@ -411,6 +426,19 @@ mod tests {
         assert_eq!(beside_controller(&one, (9, false), &in_file(&Config::combined(other))), []);
         let longer = Config::combined([("log.retention.hours", "2")]);
         assert_eq!(beside_controller(&one, (9, false), &in_file(&longer)).len(), 1);
+    }
+
+    #[test]
+    fn a_new_cluster_takes_only_safer_values_of_its_controllers() {
+        let taken = |broker: &[(&str, &str)], controller: &[(&str, &str)]| {
+            let controller = in_file(&Config::combined(controller.iter().copied()));
+            let taken = for_new_cluster(&Config::combined(broker.iter().copied()), &[controller]);
+            Vec::from_iter(taken.into_keys())
+        };
+        let safer = [("log.retention.hours", "-1"), (FLUSH, "1")];
+        assert_eq!(taken(&[("log.retention.hours", "168")], &safer), [FLUSH, RETENTION]);
+        assert!(taken(&[("log.retention.hours", "1"), (FLUSH, "1000")], &safer).is_empty());
+        assert!(taken(&[], &[("log.retention.hours", "1")]).is_empty());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Compares a broker's clock with the clocks of other nodes, for `replicas::deletions`, and its
 //! safety settings with those of the controllers.
 //!
-//! Gives a new cluster the safer values of the broker's file.
+//! Gives a new cluster the safer values of both kinds of files.
 //!
 //! Tells the operator of differences, and of paused deletions: in the log, in `cluster status` and
 //! in metrics. A node that is only a controller asks nobody, and logs the settings of its file that
@@ -140,7 +140,7 @@ fn has_no_topics_of_users(parts: &NodeParts) -> bool {
     names.all(|name| is_topic_of_nodes(name) || own.contains(&name))
 }
 
-/// Stores for a new cluster the values of this broker's file that are safer than those of the first controller. In an
+/// Stores for a new cluster the safer values that stand in the file of the wrong role. In an
 /// older cluster the stored values may be an operator's choice. Returns `false` if no controller has answered.
 async fn store_safer_settings(parts: &NodeParts) -> bool {
     let files = Vec::from_iter(parts.context.controller_files.lock().values().cloned());
@@ -151,9 +151,11 @@ async fn store_safer_settings(parts: &NodeParts) -> bool {
         let Ok(response) = parts.context.controller.send(request).await else { return false };
         match response.responses.first().filter(|result| result.error_code != 0) {
             Some(refusal) => {
-                tracing::warn!(key, why = ?refusal.error_message, "the new cluster does not take this setting of the broker's file");
+                tracing::warn!(key, why = ?refusal.error_message, "the new cluster refuses this safer setting of a node's file");
             }
-            None => tracing::info!(key, "the new cluster takes this setting of the broker's file"),
+            None => {
+                tracing::info!(key, "the new cluster takes this safer setting of a node's file")
+            }
         }
     }
     true

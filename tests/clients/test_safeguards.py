@@ -313,10 +313,12 @@ def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
     usual["controller.quorum.voters"] = f"9@127.0.0.1:{quorum}"
     own: dict[str, Any] = {"node.id": 9, "process.roles": "controller", "listeners": f"CONTROLLER://127.0.0.1:{quorum}"}
     servers = [Server(str(tmp_path / "9"), **usual | own | {"log.retention.hours": -1})]
-    misplaced = {"min.insync.replicas": 2, "delete.topic.enable": "false", "topic.rule.safe": "replicas > 1"}
-    misplaced |= {"default.replication.factor": 2, "num.partitions": 5}
+    misplaced = {"log.retention.hours": 24, "delete.topic.enable": "false", "topic.rule.safe": "replicas > 1"}
+    misplaced |= {"default.replication.factor": 2, "num.partitions": 5, "auto.leader.rebalance.enable": "false"}
     for broker, port in enumerate(ports, 1):
         own = {"node.id": broker, "process.roles": "broker", "listeners": f"PLAINTEXT://127.0.0.1:{port}"}
+        # Only one broker raises the cluster's value, so that no other does after the test has lowered it.
+        own["min.insync.replicas"] = 2 if broker == 1 else 1
         servers.append(Server(str(tmp_path / str(broker)), **usual | own | misplaced))
     brokers = Brokers(dict(enumerate(ports, 1)))
     with ExitStack() as stack:
@@ -324,10 +326,13 @@ def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
             stack.callback(server.end)
             server.start(port)
         until("both serve", lambda: len(brokers.ask("Metadata", 9, {"topics": []})["brokers"]) == 2)
+        stored = ["configs", "--bootstrap-server", brokers.address, "--describe", "--broker-defaults"]
+        until("the new cluster takes the safer value", lambda: "min.insync.replicas=2" in tool(*stored).stdout)
         [made] = brokers.ask("Metadata", 9, {"topics": [{"name": "new"}]})["topics"]
         assert [len(partition["replica_nodes"]) for partition in made["partitions"]] == [2] * 5
-        remedies = ["--add-config min.insync.replicas=2", "--add-config 'topic.rule.safe=[replicas > 1]'"]
-        remedies += ["put delete.topic.enable=false into the files of all controllers"]
+        assert brokers.alter(BROKER, "", {"min.insync.replicas": 1}) == 0
+        remedies = ["--add-config min.insync.replicas=2"]
+        remedies += ["put auto.leader.rebalance.enable=false into the files of all controllers"]
         until_status_says(brokers, *remedies, "log.retention.ms=-1 in the file of controller 9 has no effect")
         log, checked = Path(servers[1].file + ".log"), tool("config", "check", servers[1].file).stdout
         until("the log has them", lambda: all(remedy in log.read_text() for remedy in remedies))
