@@ -21,6 +21,7 @@ impl Process {
             .args(["dev", "--port", "0", "--dir"])
             .arg(dir)
             .args((nodes > 1).then(|| format!("--nodes={nodes}")))
+            .args(["--override", "log.flush.interval.messages=9223372036854775807"])
             .args(settings.iter().flat_map(|setting| ["--override", setting]))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

@@ -1,8 +1,8 @@
 """Measures programs in turns, with the same clients. A cell has the median of the blocks, and their range.
 
 Each sample gets new nodes below TMPDIR, which must be on a disk with 10 GB of room. Run nothing beside it. The nodes
-have the settings of config/broker.properties and controller.properties. Only `synced` keeps the line that syncs each
-record, which Kafka's users seldom have. Each load is repeated until its cost has stopped falling. A † marks a cell in
+have the settings of config/broker.properties and controller.properties. In `synced` both programs sync each record, and
+in the other loads neither syncs any. Each load is repeated until its cost has stopped falling. A † marks a cell in
 whose load the machine had no idle time: it shows the machine's limit, and not the cost or latency at that rate.
 """
 

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from comparison.nodes import SYNC, Sample, result
+from comparison.nodes import Sample, result
+from support.node import SYNC
 from support.nodes import combined, split
 
 Rows = Iterator[tuple[str, float]]
@@ -64,7 +65,7 @@ def steady(nodes: Sample, name: str, rate: int, **options: object) -> Rows:
     count, writes = 8 * rate, nodes.disk_writes()
     found, cpu = with_cpu(nodes, "flood", n=count, **options)
     yield f"{name}: CPU a record, µs", cpu / count * 1e6
-    if SYNC in nodes.cluster.servers[1].settings:
+    if nodes.cluster.servers[1].settings[SYNC] == 1:
         yield f"{name}: disk writes a record", (nodes.disk_writes() - writes) / count
     yield from latencies(name, found["produce"])
 

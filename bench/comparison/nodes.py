@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from support import TOP, apache_kafka
-from support.node import KAFKA, free_ports
+from support.node import KAFKA, NEVER, SYNC, free_ports
 from support.nodes import Nodes
 
 # As Kafka's start script has them. The tests' switches would turn the optimising compiler off.
@@ -25,13 +25,12 @@ JVM = ["-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:Initi
 # The two ends of the link that the load `distance` makes.
 NEAR, FAR = "10.9.0.1", "10.9.0.2"
 TOOLS = (f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",)
-SYNC = "log.flush.interval.messages"
 
 
-def shipped(roles: str, is_synced: bool) -> dict[str, object]:
+def shipped(roles: str) -> dict[str, object]:
     """The settings in config/ for these roles, without addresses."""
     text = "".join((TOP / f"config/{role}.properties").read_text() for role in roles.split(","))
-    unwanted = ["advertised.listeners", "controller.quorum.bootstrap.servers"] + [SYNC] * (not is_synced)
+    unwanted = ["advertised.listeners", "controller.quorum.bootstrap.servers"]
     return {key: value for key, value in re.findall(r"(?m)^([\w.]+)=(.*)$", text) if key not in unwanted}
 
 
@@ -78,6 +77,8 @@ class Sample:
             "share.coordinator.state.topic.replication.factor": count,
             "share.coordinator.state.topic.min.isr": min(count, 2),
             "group.initial.rebalance.delay.ms": 0,
+            # Both programs sync, or neither. Without the setting, a lone replica of Vltava would.
+            SYNC: 1 if is_synced else NEVER,
         }
         if round_trip_ms and self.program == KAFKA:
             # Its small default buffers would limit a long link. These values leave them to the kernel.
@@ -87,7 +88,7 @@ class Sample:
         self.cluster = Nodes(folder, roles, settings | self.settings, listener="BROKER")
         for id_, server in self.cluster.servers.items():
             server.kafka = apache_kafka.Jvm(switches=JVM)
-            server.settings = shipped(roles[id_], is_synced) | server.settings
+            server.settings = shipped(roles[id_]) | server.settings
         if round_trip_ms:
             self.begin("distance", limit="1h", **{"one-way": f"{round_trip_ms / 2}ms"})
             for broker, port in zip(reversed(self.cluster.brokers), free_ports(count), strict=True):

@@ -18,7 +18,8 @@ use super::live::{serving_threads, until};
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
 /// Settings for short tests with few partitions.
-const COMMON: [&str; 10] = [
+const COMMON: [&str; 11] = [
+    "log.flush.interval.messages=9223372036854775807",
     "broker.heartbeat.interval.ms=500",
     "broker.session.timeout.ms=3000",
     "inter.broker.listener.name=PLAINTEXT",

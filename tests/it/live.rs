@@ -45,6 +45,8 @@ impl Node {
     fn start_with(mut command: Command, dir: tempfile::TempDir, arguments: &[&str]) -> Self {
         command.arg("dev").arg("--dir").arg(dir.path().join("data")).args(["--port", "0"]);
         command.args(serving_threads().into_iter().flat_map(|setting| ["--override", setting]));
+        // Syncs are not the subject of these tests, and would slow them down.
+        command.args(["--override", "log.flush.interval.messages=9223372036854775807"]);
         command.args(arguments);
         let log = std::fs::File::create(dir.path().join("log")).expect("a log");
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("a process");

@@ -13,6 +13,8 @@ from typing import Any, Self
 from support import apache_kafka
 
 KAFKA, VLTAVA = "kafka", "vltava"
+# Syncs would slow down the tests that are not about them.
+SYNC, NEVER = "log.flush.interval.messages", 2**63 - 1
 
 
 def binary() -> str:
@@ -113,7 +115,7 @@ class Node(Process):
 
     def __init__(self, directory: str, *settings: str) -> None:
         self.directory = directory
-        self.overrides = overrides(f"serving.threads={serving_threads()}", *settings)
+        self.overrides = overrides(f"serving.threads={serving_threads()}", f"{SYNC}={NEVER}", *settings)
         self.address = ""
 
     def start(self, port: int = 0) -> Self:

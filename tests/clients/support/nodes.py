@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
 
-from support.node import VLTAVA, Configured, free_ports
+from support.node import NEVER, SYNC, VLTAVA, Configured, free_ports
 
 BOTH = "broker,controller"
 
@@ -44,6 +44,7 @@ class Member(Configured):
             "listeners": ",".join(listeners),
             "listener.security.protocol.map": f"{listener}:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "controller.listener.names": "CONTROLLER",
+            SYNC: NEVER,
         }
         if listener != "PLAINTEXT":
             settings["inter.broker.listener.name"] = listener
