@@ -102,6 +102,8 @@ auth:
   enabled: false
   # Further principals that may do everything, such as User:admin.
   superUsers: []
+  # Let the nodes send their password to each other in clear text, because tls.enabled is false.
+  plaintextPasswords: false
 
 # Users need auth.enabled. Each gets a password in the Secret NAME-user-USER, unless it names its own.
 #   orders:

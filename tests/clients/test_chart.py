@@ -45,7 +45,7 @@ EVERYTHING: Values = SPLIT | {
 CASES: dict[str, Values] = {
     "default": {},
     "single": {"pools": {"node": {"replicas": 1}}},
-    "logins": {"auth": {"enabled": True}, "external": {"enabled": True}},
+    "logins": {"auth": {"enabled": True, "plaintextPasswords": True}, "external": {"enabled": True}},
     "tls": {"tls": {"enabled": True, "secret": "own"}, "console": {"enabled": True}},
     "everything": EVERYTHING,
 }
@@ -109,6 +109,7 @@ def test_no_template_asks_the_cluster() -> None:
         ("auth.enabled=true,users.ann.acls[0].resource=topic,users.ann.acls[0].operations={Reed}", "operations"),
         ("auth.enabled=true,users.ann.acls[0].resource=topic,users.ann.acls[0].operations={Read}", "users.ann.acls"),
         ("auth.enabled=true,console.enabled=true", "console.plaintextPasswords"),
+        ("auth.enabled=true", "auth.plaintextPasswords"),
         ("topics.orders.replicas=4", "topics.orders.replicas"),
         ("external.enabled=true", "external.allowAnonymous"),
         ("auth.enabled=true,external.enabled=true,external.host=all.example.com", "external.host"),

@@ -36,9 +36,16 @@ def release(tmp_path: Path) -> Iterator[Release]:
 
 
 def test_a_refusal_changes_nothing(release: Release) -> None:
-    first = first_values(1) | pools(1, 1) | {"auth": {"enabled": True}, "users": {"ann": {}}}
+    logins = {"auth": {"enabled": True, "plaintextPasswords": True}, "users": {"ann": {}}}
+    first = first_values(1) | pools(1, 1) | logins
     release.reach(first)
     objects = release.namespace.objects
+
+    # A user who is created again does not get the password of the deleted one.
+    password = objects["secrets", "t-user-ann"]["data"]["password"]
+    release.reach(first | {"users": {}})
+    release.reach(first)
+    assert objects["secrets", "t-user-ann"]["data"]["password"] != password
 
     def refuses(changes: Values, words: str) -> None:
         before = copy.deepcopy(objects)

@@ -126,3 +126,7 @@
     {{- end }}
   {{- end }}
 {{- end }}
+
+{{- if and .Values.auth.enabled (not .Values.tls.enabled) (not .Values.auth.plaintextPasswords) }}
+  {{- fail "auth.enabled: the nodes would send their password in clear text. Set tls.enabled, or auth.plaintextPasswords" }}
+{{- end }}

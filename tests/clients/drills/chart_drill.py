@@ -19,7 +19,8 @@ EXTERNAL = {"external": [None, {"enabled": True, "allowAnonymous": True, "host":
 
 def sequence(seed: int, home: Path) -> None:
     dice, has_logins = random.Random(seed), seed % 3 == 0
-    first = first_values(dice.choice([1, 2, 3, 4])) | ({"auth": {"enabled": True}} if has_logins else {})
+    logins = {"auth": {"enabled": True, "plaintextPasswords": True}} if has_logins else {}
+    first = first_values(dice.choice([1, 2, 3, 4])) | logins
     with Release(home / "changed") as release:
         release.reach(first)
         fill(release)

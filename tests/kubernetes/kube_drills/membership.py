@@ -14,7 +14,8 @@ def short(drill: Drill) -> None:
     """For CI: an installation, the same templates twice, `helm test`, and one lost volume. It judges no time."""
     release = Release(drill)
     with drill.step("helm template and helm test"):
-        template = "helm", "template", CHART, "--set=auth.enabled=true,topics.one.partitions=1"
+        logins = "--set=auth.enabled=true,auth.plaintextPasswords=true"
+        template = "helm", "template", CHART, logins, "--set=topics.one.partitions=1"
         assert run(*template) == run(*template), "the templates have something random"
         run("helm", "test", release.name, f"--namespace={release.name}", f"--timeout={TIMEOUT_SECONDS}s")
     lose_volumes(release, sorted(release.pods())[:1])

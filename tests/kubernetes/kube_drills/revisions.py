@@ -182,6 +182,8 @@ def released(drill: Drill) -> None:
     cluster_id = release.cluster_id()
     with drill.step("an old pod keeps its settings"):
         release.chart = CHART
+        # The released chart does not know this value.
+        release.values["auth.plaintextPasswords"] = "true"
         release.helm("upgrade", "--no-hooks", "--set=name=", "--set-json=config=" + json.dumps(CRASHING)).result()
         restart_container(release, f"{drill.name}-node-0")
     with drill.step("this release"):
@@ -192,8 +194,9 @@ def released(drill: Drill) -> None:
         release.settle()
     with drill.step("the earlier chart with this program"):
         release.chart = drill.folder / "config/helm"
+        del release.values["auth.plaintextPasswords"]
         release.upgrade({"pools.node.replicas": 4})
     with drill.step("this chart, and a shrink"):
         release.chart = CHART
-        release.upgrade({"pools.node.replicas": 3})
+        release.upgrade({"pools.node.replicas": 3, "auth.plaintextPasswords": "true"})
         assert revisions.tool("cluster cluster-id").split()[-1] == cluster_id
