@@ -7,6 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::command::{self, Failure, counted};
+use vltava_network::http::{Url, is_loopback};
+use vltava_protocol::types::{list_items, split_authority};
 use vltava_schemas::catalog::Source;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::clients::{client_config, registry};
@@ -204,6 +206,7 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
     let overrides =
         tool::properties_in(&Vec::from_iter(parsed.values("set").iter().map(String::as_str)));
     properties.retain(|(key, _)| property(&overrides, key).is_none());
+    check_password_is_private(&properties)?;
     properties.extend(overrides);
 
     // A profile is used from any folder, so make the paths of stores absolute.
@@ -218,6 +221,35 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
     // A schema registry over HTTPS gets the same trust store and key store, unless it has its own.
     properties.extend(stores_for_registry(&properties));
     Ok(properties)
+}
+
+/// Fails if the properties that the options have `chosen` would send the password to another machine
+/// in clear text. A user consents by giving the deciding property with `--set`, so that it is not
+/// among them.
+fn check_password_is_private(chosen: &Properties) -> Result<(), Failure> {
+    let has = |key: &str, value: &str| property(chosen, key) == Some(value);
+    let addresses = |key: &str| list_items(property(chosen, key).unwrap_or_default());
+
+    let has_remote_broker = addresses(BROKERS).any(|it| !is_loopback(split_authority(it).0));
+    if has("security.protocol", "SASL_PLAINTEXT")
+        && has("sasl.mechanism", "PLAIN")
+        && has_remote_broker
+    {
+        return Err(Failure::new(
+            "PLAIN would send the password to the brokers in clear text. Add --tls or --ca, or allow it with \
+             --set security.protocol=SASL_PLAINTEXT",
+        ));
+    }
+
+    let is_registry_exposed =
+        addresses(registry::URL).filter_map(Url::parse).any(|url| url.is_exposed());
+    if has("basic.auth.credentials.source", "USER_INFO") && is_registry_exposed {
+        return Err(Failure::new(
+            "the password would go to the registry in clear text. Use https://, or allow it with \
+             --set basic.auth.credentials.source=USER_INFO",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the brokers' trust store and key store as settings for the schema registry, if it uses
@@ -273,4 +305,26 @@ async fn test(name: &str) -> Result<(), Failure> {
         say("The schema registry answers.\n");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_leaves_the_machine_in_clear_text_only_with_consent() {
+        let plain = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN";
+        let basic = "basic.auth.credentials.source=USER_INFO";
+        for (chosen, is_accepted) in [
+            (format!("bootstrap.servers=localhost:1,a.test:1 {plain}"), false),
+            (format!("bootstrap.servers=localhost:1,[::1]:1 {plain}"), true),
+            ("bootstrap.servers=a.test:1 sasl.mechanism=PLAIN".to_owned(), true),
+            (format!("schema.registry.url=http://a.test {basic}"), false),
+            (format!("schema.registry.url=https://a.test {basic}"), true),
+            ("schema.registry.url=http://a.test".to_owned(), true),
+        ] {
+            let properties = tool::properties_in(&Vec::from_iter(chosen.split(' ')));
+            assert_eq!(check_password_is_private(&properties).is_ok(), is_accepted, "{chosen}");
+        }
+    }
 }

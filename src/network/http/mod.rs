@@ -38,8 +38,7 @@ pub use pace::Peer;
 pub use pool::{PerKey, Pool, Reservation};
 pub use server::{Body, Handler, Limits, Reply, serve};
 pub use upload::{Unread, Upload, check_start, make_room};
-pub(crate) use url::is_loopback;
-pub use url::{Url, unescaped};
+pub use url::{Url, is_loopback, unescaped};
 pub use workers::{Job, Workers};
 
 /// A connection, with TLS or without.
