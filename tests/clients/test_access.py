@@ -1,12 +1,15 @@
 """The console, the registry and records over HTTP have the same users, rights and limits."""
 
+import base64
 import gzip
+import hashlib
+import hmac
 import http.client
 import json
 import ssl
 import subprocess
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +18,7 @@ from confluent_kafka import Producer
 
 from support import TOP, apache_kafka
 from support.access import AccessNode, Console, token
+from support.messages import Connection
 from support.node import KAFKA, Configured, free_ports, until
 from support.web import Web, tool
 
@@ -23,7 +27,7 @@ OLDEST = {"from": "oldest"}
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AccessNode]:
-    with AccessNode(tmp_path_factory.mktemp("access")) as started:
+    with AccessNode(tmp_path_factory.mktemp("access"), **{"delegation.token.secret.key": "key"}) as started:
         yield started
 
 
@@ -36,6 +40,78 @@ def instance(web: Web, group: str, topic: str) -> str:
     url = str(web.ok("POST", f"/consumers/{group}", {"format": "json", "auto.offset.reset": "earliest"})["base_uri"])
     web.ok("POST", f"{url}/subscription", {"topics": [topic]})
     return url
+
+
+def by_scram(node: AccessNode, user: str, password: str, extension: str = "") -> Connection:
+    """A connection that has logged in. It raises PermissionError if the login is refused."""
+    connection = Connection(node.port)
+    connection.ask("SaslHandshake", 1, {"mechanism": "SCRAM-SHA-256"})
+    first = f"n={user},r=nonce{extension}"
+    challenge = connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"n,,{first}".encode()})["auth_bytes"].decode()
+    nonce, salt, rounds = (part[2:] for part in challenge.split(","))
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(salt), int(rounds))
+    key, last = hmac.digest(salted, b"Client Key", "sha256"), f"c=biws,r={nonce}"
+    signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{last}".encode(), "sha256")
+    proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))).decode()
+    if connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"{last},p={proof}".encode()})["error_code"]:
+        connection.close()
+        raise PermissionError(user)
+    return connection
+
+
+def logs_in(node: AccessNode, *login: str) -> bool:
+    with suppress(PermissionError), closing(by_scram(node, *login)):
+        return True
+    return False
+
+
+def test_connections_and_tokens_end_with_a_deleted_user_and_outlast_a_new_password(node: AccessNode) -> None:
+    admin = node.console("admin")
+
+    def set_password(user: str, password: str) -> None:
+        assert admin.ask("user-set", user=user, mechanism="SCRAM-SHA-256", password=password).status == 200
+        until("the password works", lambda: logs_in(node, user, password))
+
+    set_password("rotated", "old")
+    rotated = by_scram(node, "rotated", "old")
+    # With another mechanism chosen, the console still replaces the password that the user has.
+    assert admin.ask("user-set", user="rotated", mechanism="SCRAM-SHA-512", password="new").status == 200
+    until("the old password is refused", lambda: not logs_in(node, "rotated", "old"))
+
+    set_password("deleted", "old")
+    deleted = by_scram(node, "deleted", "old")
+    made = deleted.ask("CreateDelegationToken", 2, {"max_lifetime_ms": -1})
+    its_token = made["token_id"], base64.b64encode(made["hmac"]).decode(), ",tokenauth=true"
+    until("the token works", lambda: logs_in(node, *its_token))
+    job = by_scram(node, *its_token)
+
+    assert admin.ask("user-delete", user="deleted", mechanism="SCRAM-SHA-256").status == 200
+    set_password("deleted", "of a new user")
+    with closing(rotated), closing(deleted), closing(job):
+        assert (deleted.socket.recv(1), job.socket.recv(1)) == (b"", b"")
+        assert not logs_in(node, *its_token)
+        assert rotated.ask("ApiVersions", 0, {})["error_code"] == 0
+
+
+def test_a_denial_reaches_members_transactions_and_tokens_on_open_connections(node: AccessNode) -> None:
+    admin, kinds = node.console("admin"), ("GROUP", "TRANSACTIONAL_ID")
+    assert admin.ask("user-set", user="denied", mechanism="SCRAM-SHA-256", password="x").status == 200
+    for kind in kinds:
+        node.acl("denied", "ALL", "held", kind)
+    with closing(by_scram(node, "denied", "x")) as own:
+        made = own.ask("CreateDelegationToken", 2, {"max_lifetime_ms": -1})
+        its_token = made["token_id"], base64.b64encode(made["hmac"]).decode(), ",tokenauth=true"
+        until("the token works", lambda: logs_in(node, *its_token))
+        with closing(by_scram(node, *its_token)) as job:
+
+            def codes() -> list[int]:
+                requests = {"Heartbeat": {"group_id": "held"}, "EndTxn": {"transactional_id": "held"}}
+                return [one.ask(api, 3, asked)["error_code"] for one in (own, job) for api, asked in requests.items()]
+
+            assert not {30, 53} & set(codes())
+            for kind in kinds:
+                node.acl("denied", "ALL", "held", kind, permission="DENY")
+            assert codes() == [30, 53, 30, 53]
 
 
 def test_a_denied_address_is_denied_at_every_listener(node: AccessNode) -> None:
@@ -111,6 +187,14 @@ def test_the_console_takes_tokens_until_they_expire(tmp_path: Path) -> None:
         console.log_in(token=token("admin", 3600))
         assert (console.ask("session").body["user"], console.ask("topics").status) == ("User:admin", 200)
         console.log_in(token=token("admin", 5))
+        with closing(Connection(node.port)) as connection:
+            connection.ask("SaslHandshake", 1, {"mechanism": "OAUTHBEARER"})
+            connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"n,,\1auth=Bearer {token('admin', 5)}\1\1".encode()})
+            empty = {"topic": "empty", "partitions": [{"partition": 0, "partition_max_bytes": 1}]}
+            created = {"name": "empty", "num_partitions": 1, "replication_factor": 1}
+            connection.ask("CreateTopics", 4, {"topics": [created], "timeout_ms": 60_000})
+            # The wait ends with the token, long before the time limit of the socket.
+            connection.ask("Fetch", 12, {"max_wait_ms": 600_000, "min_bytes": 1, "topics": [empty]})
         until("the session has ended with its token", lambda: console.ask("topics").status == 401)
 
 

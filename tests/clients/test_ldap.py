@@ -12,7 +12,7 @@ from drills.ldap_drill import Revocation, outage, refuse_tricks
 from support import apache_kafka
 from support.access import AccessNode, token
 from support.directory import SLAPD, Directory, group, user
-from support.directory_users import Librdkafka, allow, log_of, node_of
+from support.directory_users import Librdkafka, allow, log_in, log_of, node_of
 from support.node import until
 from support.web import Web, tool
 
@@ -72,11 +72,25 @@ def test_passwords_and_nested_groups_count_until_they_change(tmp_path: Path, dir
 
 
 def test_an_entry_cannot_stand_in_for_a_user_of_the_settings(tmp_path: Path, directory: Directory) -> None:
-    with node_of(tmp_path, directory.settings() | {"ldap.group.authorization.enable": "false"}) as node:
+    settings = {"ldap.group.authorization.enable": "false", "login.shared.users": "dora"}
+    settings["super.users"] = "User:admin;User:ANONYMOUS;User:bob;User:dora"
+    with node_of(tmp_path, directory.settings() | settings) as node:
         allow(node, "staff")
         assert [status(node, f"{name}:admin-secret") for name in ("admin", "ADMIN")] == [401, 401]
         assert Librdkafka(node, "Admin", "admin-secret").write("1") == "refused"
         assert status(node, "alice:alice-secret") == 403
+
+        assert [status(node, f"{name}:{name.lower()}-secret") for name in ("bob", "BOB", "dora")] == [401, 401, 200]
+        assert log_in(node.port, "bob", "bob-secret") == "refused" and "login.shared.users" in log_of(node)
+        assert (
+            node.console("admin").ask("user-set", user="alice", mechanism="SCRAM-SHA-256", password="x").status == 200
+        )
+        until("the name belongs to the SCRAM user", lambda: status(node, "alice:alice-secret") == 401)
+
+        exposed = f"ldap.java.naming.provider.url=ldap://0.0.0.0:{directory.port}\nldap.starttls.enable=false\n"
+        (tmp_path / "exposed").write_text(Path(node.file).read_text() + exposed)
+        checked = tool("config", "check", tmp_path / "exposed")
+        assert checked.returncode != 0 and "ldap.plaintext.passwords" in checked.stdout + checked.stderr, checked
 
 
 def test_a_connection_ends_without_a_further_request(tmp_path: Path, directory: Directory) -> None:

@@ -37,6 +37,7 @@ def node_of(directory: Path, provider: Provider, more: dict[str, Any]) -> Access
         "console.oidc.client.secret": SECRET,
         "console.oidc.redirect.url": f"http://127.0.0.1:{port}/",
         "console.oidc.refresh.interval.ms": 100,
+        "login.shared.users": "admin,alice",
     }
     node = AccessNode(directory, "PLAIN,OAUTHBEARER", **settings | more)
     node.ports[2] = node.console_port = port
@@ -167,6 +168,7 @@ def test_a_code_works_once_and_only_for_its_own_attempt(console: Console, provid
         ("id_header", {"alg": "RS384"}, "signature of the JWT is wrong"),
         ("id_header", {"kid": "other"}, "none of the provider's keys"),
         ("access_claims", {"aud": "other"}, "The broker has refused"),
+        ("access_claims", {"sub": "bob"}, "login.shared.users"),
     ],
 )
 def test_wrong_tokens_let_nobody_in(
@@ -297,6 +299,8 @@ def test_a_provider_may_want_the_secret_in_the_form(console: Console, provider: 
     [
         ("console.oidc.client.id=", "single sign-on needs console.oidc.client.id"),
         ("console.oidc.issuer.url=id.example.com", "console.oidc.issuer.url must begin with https://"),
+        ("console.oidc.issuer.url=http://0.0.0.0:1", "console.oidc.plaintext.passwords=true"),
+        ("sasl.oauthbearer.expected.issuer=", "sasl.oauthbearer.expected.issuer"),
         ("console.oidc.redirect.url=https://kafka.example.com/callback", "end with a slash"),
         ("console.oidc.authorization.parameters=state=1", "cannot set state"),
         ("sasl.enabled.mechanisms=PLAIN", "needs a listener with OAUTHBEARER"),

@@ -141,6 +141,7 @@ def test_checks_name_the_cause_and_never_the_secret(vault: Vault, tmp_path: Path
         ({"ssl.key.password": "${vault:team/kv/foreign:a}"}, "permission denied"),
         ({"ssl.key.password": "${vault:password}"}, "must be ${vault:PATH:KEY}"),
         ({"vault.address": ""}, "neither vault.address nor VAULT_ADDR"),
+        ({"vault.address": "http://0.0.0.0:1"}, "vault.plaintext.passwords=true"),
         ({"vault.ca.file": ""}, "certificate"),
         ({"vault.approle.secret.id": SECRET}, "invalid role or secret ID"),
         ({"vault.namespace": reference}, "cannot come from Vault"),

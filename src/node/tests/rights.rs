@@ -5,9 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::builders::{delete_records, describe_brokers, setting};
+use super::dead_letters::GROUP;
 use super::harness::{Node, session, with_node};
 use super::peer::Peer;
-use super::requests::{COMMIT, COMMITTED, CREATE, PRODUCE, commit, committed, create, produce};
+use super::requests::{
+    COMMIT, COMMITTED, CREATE, FETCH, PRODUCE, batch, commit, committed, create, fetch, fetched,
+    produce, produced,
+};
+use super::share_waiting;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::api_key::ListenerKind;
 use vltava_protocol::wire::codec::{DecodeError, Reader};
@@ -17,6 +22,7 @@ use vltava_protocol::wire::messages::create_acls::{AclCreation, CreateAclsReques
 use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
 use vltava_protocol::wire::messages::describe_transactions::DescribeTransactionsRequest;
+use vltava_protocol::wire::messages::fetch::FetchRequest;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_protocol::wire::messages::vote::VoteRequest;
@@ -79,6 +85,44 @@ pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     panic!("there is no controller");
+}
+
+#[test]
+fn a_waiting_fetch_gets_no_record_that_is_written_after_a_denial() {
+    with_node(&ACLS, async |node| {
+        node.create_topic("pay", 1).await;
+        let id = node.initialize_share(GROUP, "pay", 0, 1).await;
+        let reader = session(ListenerKind::Broker, "User:a");
+        let first = node.ask_as(&reader, &share_waiting::fetch(0, id, 0, 0), 2).await;
+        assert_eq!(first.expect("an answer").error_code, 0);
+
+        let waiting = FetchRequest { max_wait_ms: 600_000, min_bytes: 1, ..fetch("pay", 0, 0) };
+        let waiting_member = share_waiting::fetch(0, id, 1, 600_000);
+        let deny_and_write = async {
+            let topic = ResourceType::Topic;
+            let rights = [
+                nodes_may_replicate(),
+                allow(topic, "pay", "User:*", Operation::All),
+                entry(PermissionType::Deny, topic, "pay", "User:a", Operation::Read),
+            ];
+            entries(node, &rights).await;
+            while node.image().acls.by_id().len() < rights.len() {
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+            let records = batch(&["secret".to_owned()], None);
+            let written = node.answer(&produce("pay", 0, records), PRODUCE).await;
+            assert_eq!(produced(&written).error_code, 0);
+        };
+        let (by_consumer, by_member, ()) = tokio::join!(
+            node.ask_as(&reader, &waiting, FETCH),
+            node.ask_as(&reader, &waiting_member, 2),
+            deny_and_write
+        );
+
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        assert_eq!(fetched(&by_consumer.expect("an answer")), (denied, Vec::new()));
+        assert!(share_waiting::acquired(&by_member.expect("an answer")).is_empty());
+    });
 }
 
 #[test]

@@ -14,7 +14,12 @@ use vltava_runtime::together::together;
 
 const MEMBERS: i64 = 20;
 
-fn fetch(member: i64, id: TopicIdPartition, epoch: i32, max_wait_ms: i32) -> ShareFetchRequest {
+pub(super) fn fetch(
+    member: i64,
+    id: TopicIdPartition,
+    epoch: i32,
+    max_wait_ms: i32,
+) -> ShareFetchRequest {
     let partition = FetchPartition { partition_index: id.partition, ..Default::default() };
     let topic =
         FetchTopic { topic_id: id.topic_id, partitions: vec![partition], ..Default::default() };
@@ -31,7 +36,7 @@ fn fetch(member: i64, id: TopicIdPartition, epoch: i32, max_wait_ms: i32) -> Sha
     }
 }
 
-fn acquired(response: &ShareFetchResponse) -> Vec<(Offset, Offset)> {
+pub(super) fn acquired(response: &ShareFetchResponse) -> Vec<(Offset, Offset)> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let ranges = partitions.flat_map(|partition| &partition.acquired_records);
     ranges.map(|range| (range.first_offset, range.last_offset)).collect()

@@ -347,3 +347,30 @@ fn refusal(response: &Response) -> String {
         message.unwrap_or("no reason")
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_leaves_the_machine_in_clear_text_only_with_consent() {
+        let refusal = |uri: &str, token: &str, consent: &str| {
+            let config = Config::from_map([
+                ("process.roles", "broker"),
+                ("node.id", "1"),
+                ("listeners", "PLAINTEXT://127.0.0.1:9092"),
+                ("controller.listener.names", "CONTROLLER"),
+                ("controller.quorum.voters", "2@127.0.0.1:9093"),
+                ("iceberg.catalog.uri", uri),
+                ("iceberg.catalog.token", token),
+                ("iceberg.catalog.plaintext.passwords", consent),
+            ]);
+            Remote::from_config(&config.expect("a configuration")).err()
+        };
+        let why = refusal("http://a.test", "secret", "false").expect("it is refused");
+        assert!(why.contains("iceberg.catalog.plaintext.passwords=true"), "{why}");
+        assert_eq!(refusal("http://a.test", "secret", "true"), None);
+        assert_eq!(refusal("http://a.test", "", "false"), None);
+        assert_eq!(refusal("http://localhost", "secret", "false"), None);
+    }
+}
