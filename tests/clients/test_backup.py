@@ -97,6 +97,14 @@ def test_a_backup_comes_back_into_another_cluster(own_node_with: Callable[..., N
     refused = subprocess.run(again, check=False, capture_output=True, text=True, timeout=60)
     assert refused.returncode == 1 and "already exists" in refused.stderr
 
+    # This cluster has no authorizer, so it would show the topic to the user whom the ACL keeps out.
+    manifest = Path(place, "backups", f"{names[0]}.json")
+    on_orders = {"resource_type": 2, "resource_name": "orders", "pattern_type": 3, "host": "*", "operation": 3}
+    acls = [on_orders | {"principal": "User:eve", "permission": 2}]
+    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"acls": acls}))
+    assert "add --without-acls" in tool(*again[1:], "--topics", "orders").stderr
+    assert "already exists" in tool(*again[1:], "--topics", "orders", "--without-acls").stderr
+
 
 def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], store: StoreServer) -> None:
     first, second, bucket = own_node_with(), own_node_with(), f"{store.scheme}://{store.bucket}/our main"
@@ -292,15 +300,19 @@ def test_an_encrypted_topic_stays_encrypted(own_node_with: Callable[..., Node], 
         return b"secret-" in stored_records(folder)
 
     backup = ["backup", "-b", first.address, "--to"]
-    in_clear = tool(*backup, tmp_path / "in-clear")
-    assert in_clear.returncode == 0 and "cards is encrypted, but the backup has its records" in in_clear.stderr
-    assert has_secret(tmp_path / "in-clear")
+    refused = tool(*backup, place)
+    assert refused.returncode == 1 and "--allow-unencrypted" in refused.stdout and not has_secret(place)
+    in_clear = vltava(*backup, str(place), "--allow-unencrypted").splitlines()[-1].split(": ")[0]
+    assert has_secret(place)
+    # The earlier backup is encrypted too, as after a key that a topic gets late.
     vltava(*backup, str(place), "--encryption-keys", str(keys))
-    assert "give --encryption-keys" in tool(*backup, place).stderr
-    assert not has_secret(place)
+    assert "give --encryption-keys" in tool(*backup, place, "--allow-unencrypted").stderr
+    files = [path for path in place.rglob("*") if path.is_file()]
+    assert not any(b"secret-" in file.read_bytes() or file.stat().st_mode & 0o077 for file in files)
+    assert not any(path.stat().st_mode & 0o007 for path in Path(first.directory).glob("cards-0/*"))
 
     second = own_node_with(f"encryption.keys.location={keys}")
-    restore = ["restore", "-b", second.address, "--from", str(place)]
+    restore = ["restore", "-b", second.address, "--from", str(place), "--backup", in_clear]
     assert [tool(*restore, *more).returncode for more in ([], ["--encryption-keys", str(others)])] == [1, 1]
     vltava(*restore, "--encryption-keys", str(keys))
     assert read(second, "cards", count=2) == ["secret-1", "secret-2"]

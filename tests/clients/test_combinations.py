@@ -172,6 +172,9 @@ def copy_of_the_disks(stage: Stage) -> Check:
     site.until_all_are_led()
     from_copy = {kind: site.topic(kind).read() for kind in KINDS}
     site.store.requests.clear()
+    # The copy must leave the objects that it knows, too.
+    site.run("topics", "--delete", "--topic", "tiered")
+    until("the copy says so", lambda: "object.store.adopted.claims=" in site.log(1))
     # A sweep asks for its broker's report at most twice.
     until("five sweeps have begun", lambda: sum("reports" in key for _, key in list(site.store.requests)) >= 10)
     site.stop()

@@ -79,6 +79,13 @@ def test_a_restore_needs_the_tags(sites: Sites, tmp_path: Path) -> None:
     east.run("backup", "--to", place := str(tmp_path / "backup"), "--topics", "people")
     with pytest.raises(Refused, match="would lack version 2 of 'people-value'"):
         west.run("restore", "--from", place)
+    # The backup has the schemas. Without masks, their ids would still stand for other schemas there.
+    manifest = next(Path(place).glob("backups/*.json"))
+    manifest.with_stem("plain").write_text(manifest.read_text().replace('"masked.tags": "PII"', '"masked.tags": ""'))
+    Path(place, "backups.json").write_text('["plain"]')
+    with pytest.raises(Refused, match="might decode the records wrongly"):
+        west.run("restore", "--from", place)
+    Path(place, "backups.json").write_text(f'["{manifest.stem}"]')
     west.add_schema("people-value", TAGGED)
     west.run("restore", "--from", place, "--topics", "people")
     west.check_masked("people", 6)

@@ -168,6 +168,10 @@ def test_deleted_records_stay_deleted_under_the_next_leader(nodes: Cluster, stor
     until_copies(store, topic, [6])
     assert topic.read() == values(7, 10)
 
+    # The remaining copy still has the record at offset 6.
+    command = [binary(), "restore", "--from-tiered", str(nodes.servers[1].file), "--list", "--topics", topic.name]
+    until("a restore leaves it out", lambda: "offsets 7 to 7," in subprocess.check_output(command, text=True))
+
 
 def test_a_deleted_topic_leaves_no_objects(nodes: Cluster, store: StoreServer) -> None:
     topic = nodes.create([1, 2], [2, 1]).fill(4)

@@ -14,8 +14,9 @@ use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_protocol::wire::records::checksum;
 use vltava_tools::options::Exception;
 
-/// What the name of an unencrypted file gets at its end when it is encrypted.
-const SUFFIX: &str = ".encrypted";
+/// An encrypted file has the name of the unencrypted one, this text, and the name of the backup that
+/// has encrypted it. So two backups that run at once never write the same file.
+const INFIX: &str = ".encrypted-";
 
 /// Encrypts the unencrypted files that the backups in `place` have of `topics`, with the master key
 /// of each topic. A second call finishes what an interrupted one has begun.
@@ -23,6 +24,7 @@ pub(super) async fn encrypt(
     place: &Place,
     topics: &[&Topic],
     keys: &MasterKeys,
+    backup_name: &str,
 ) -> Result<(), Exception> {
     // The encrypted files, by the names of the unencrypted ones. Backups share their files.
     let mut replacements: BTreeMap<String, File> = BTreeMap::new();
@@ -38,7 +40,9 @@ pub(super) async fn encrypt(
             for file in saved.partitions.iter_mut().flat_map(|partition| &mut partition.files) {
                 if file.key.is_none() {
                     if !replacements.contains_key(&file.name) {
-                        let Some(new) = encrypt_file(place, file, keys, master).await? else {
+                        let new_name = format!("{}{INFIX}{backup_name}", file.name);
+                        let Some(new) = encrypt_file(place, file, new_name, keys, master).await?
+                        else {
                             continue;
                         };
                         replacements.insert(file.name.clone(), new);
@@ -47,7 +51,7 @@ pub(super) async fn encrypt(
                     saved.configs.insert(ENCRYPTION_KEY.to_owned(), master.to_owned());
                     is_changed = true;
                 }
-                if let Some(unencrypted) = file.name.strip_suffix(SUFFIX) {
+                if let Some((unencrypted, _)) = file.name.split_once(INFIX) {
                     outdated.insert(unencrypted.to_owned());
                     replacements.insert(unencrypted.to_owned(), file.clone());
                 }
@@ -65,16 +69,16 @@ pub(super) async fn encrypt(
     Ok(())
 }
 
-/// Writes an encrypted copy of `file`, and returns its entry. `None` if the file is missing.
+/// Writes an encrypted copy of `file` under `name`, and returns its entry. `None` if the file is missing.
 async fn encrypt_file(
     place: &Place,
     file: &File,
+    name: String,
     keys: &MasterKeys,
     master: &str,
 ) -> Result<Option<File>, Exception> {
     let Some(plain) = place.get(&file.name).await? else { return Ok(None) };
     file.check(&plain)?;
-    let name = format!("{}{SUFFIX}", file.name);
     let (stored, key) = encrypted::encrypt(keys, master, &name, &plain)?;
     place.put(&name, &stored).await?;
     let bytes = stored.len() as u64;

@@ -49,6 +49,9 @@ pub(super) struct Topic {
     /// Whether this backup and all earlier ones have only encrypted files of the topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_all_encrypted: bool,
+    /// Whether this is the schema registry's topic, which was saved although `--topics` left it out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_implied: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

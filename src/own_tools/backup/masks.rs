@@ -1,4 +1,4 @@
-//! Makes sure that a restored topic stays masked.
+//! Makes sure that a restored topic stays masked, and is read with its own schemas.
 //!
 //! Brokers can *mask* fields of a topic's records, which hides them from readers without a
 //! permission. The topic's setting only names tags, and schemas in the registry put these tags on
@@ -13,6 +13,7 @@ use super::restore::Wanted;
 use super::schemas;
 use super::writing::load;
 use vltava_client::admin::settings::{self, BROKER};
+use vltava_client::admin::topics::metadata_with_hidden;
 use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_client::{ClientError, Cluster};
@@ -167,4 +168,45 @@ pub(super) async fn check(
         }
     }
     Ok(())
+}
+
+/// Fails if `topics` are restored into another cluster whose registry has schemas, but not theirs.
+/// The ids in their records would there stand for other schemas. `--trust-schemas` skips the check.
+pub(super) async fn check_other_schemas(
+    cluster: &mut Cluster,
+    place: &Place,
+    manifest: &Manifest,
+    topics: &[&Topic],
+    wanted: &Wanted,
+) -> Result<(), Exception> {
+    let has_registry = manifest.topics.iter().any(schemas::is_registry_topic);
+    let restores_registry = topics.iter().any(|topic| schemas::is_registry_topic(topic));
+    if wanted.trusts_schemas
+        || !has_registry
+        || restores_registry
+        || metadata_with_hidden(cluster).await?.cluster_id == manifest.cluster_id
+    {
+        return Ok(());
+    }
+    let Some(saved) = saved_registry(place, manifest, schemas::TOPIC, wanted).await? else {
+        return Ok(());
+    };
+    let needed = saved.fingerprints(&|subject| is_needed(topics, subject));
+    if needed.is_empty() {
+        return Ok(());
+    }
+
+    let why = match registry(cluster).await {
+        Ok(present) if present.fingerprints(&|_| true).is_empty() => return Ok(()),
+        Ok(present) => {
+            let mut lacking = present.lacking(needed).into_iter().flat_map(|(_, lines)| lines);
+            let Some(missing) = lacking.next() else { return Ok(()) };
+            format!("the registry has other schemas, and lacks {missing}")
+        }
+        Err(error) => format!("the registry cannot be read: {error}"),
+    };
+    Err(Exception::plain(format!(
+        "nothing is restored: readers might decode the records wrongly, because {why}.\nImport the schemas with \
+         their ids. --trust-schemas restores all the same"
+    )))
 }

@@ -70,10 +70,18 @@ pub(super) async fn restore(
     wanted: &Wanted,
     mut tell: impl FnMut(String),
 ) -> Result<(), Exception> {
-    let topics = choose(manifest, wanted)?;
+    let mut topics = choose(manifest, wanted)?;
     let is_whole = wanted.topics.is_none();
+    // Schemas that nobody has asked for return only into a cluster that has none.
+    if is_whole
+        && topics.iter().any(|topic| topic.is_implied)
+        && Box::pin(schemas::has_records(cluster)).await?
+    {
+        topics.retain(|topic| !topic.is_implied);
+    }
     // Restore nothing if fields that a topic hides from some readers would become visible.
     Box::pin(masks::check(cluster, place, manifest, &topics, wanted)).await?;
+    Box::pin(masks::check_other_schemas(cluster, place, manifest, &topics, wanted)).await?;
     if !wanted.ignores_acls {
         Box::pin(check_acls(cluster, manifest, &topics, is_whole)).await?;
     }

@@ -18,6 +18,7 @@ use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
 use super::masks;
 use super::place::Place;
 use super::progress::Progress;
+use super::schemas;
 use crate::command::counted;
 use vltava_client::admin::groups::every_group;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
@@ -255,7 +256,7 @@ impl Saver<'_> {
         let mut topics = Vec::new();
         // The schemas come last, so that the backup has those of all its records.
         let mut listed: Vec<_> = metadata.topics.iter().collect();
-        listed.sort_by_key(|topic| topic.name.as_deref() == Some(super::schemas::TOPIC));
+        listed.sort_by_key(|topic| topic.name.as_deref() == Some(schemas::TOPIC));
         for topic in listed {
             let name = topic.name.as_deref().unwrap_or_default();
             // The records of the nodes' own topics mean nothing in another cluster.
@@ -265,6 +266,15 @@ impl Saver<'_> {
         }
         if topics.is_empty() && order.is_chosen && self.unreadable_topics == 0 {
             return Err(Exception::plain("--topics names no topic that this user may describe"));
+        }
+
+        let is_registry = |topic: &&MetadataResponseTopic| {
+            topic.name.as_deref() == Some(schemas::TOPIC) && !admin::topics::is_hidden(topic)
+        };
+        if let Some(registry) = metadata.topics.iter().find(is_registry)
+            && !order.topics.includes(schemas::TOPIC)?
+        {
+            topics.extend(Box::pin(self.implied_registry(registry)).await);
         }
 
         let unencrypted = Box::pin(self.encrypt_earlier_backups(&mut topics)).await.err();
@@ -290,6 +300,19 @@ impl Saver<'_> {
         Ok(Saved { manifest, unreadable_topics: self.unreadable_topics, unencrypted })
     }
 
+    /// Saves the schema registry's topic although the user has not selected it: without the schemas,
+    /// nobody could decode the other topics. Returns `None` if it is empty, or cannot be saved.
+    async fn implied_registry(&mut self, registry: &MetadataResponseTopic) -> Option<Topic> {
+        match self.save_topic(schemas::TOPIC, registry).await {
+            Ok(saved) if saved.files().next().is_none() => None,
+            Ok(saved) => Some(Topic { is_implied: true, ..saved }),
+            Err(error) => {
+                (self.tell)(format!("the schemas are not saved: {}", error.message));
+                None
+            }
+        }
+    }
+
     /// Encrypts what earlier backups have of those `topics` that were just saved encrypted, and
     /// marks them, so that the next backup need not look again.
     async fn encrypt_earlier_backups(&self, topics: &mut [Topic]) -> Result<(), Exception> {
@@ -306,7 +329,7 @@ impl Saver<'_> {
             .filter(|topic| is_encrypted(topic) && !was_all_encrypted(topic))
             .collect();
         if !due.is_empty() {
-            earlier::encrypt(self.place, &due, keys).await?;
+            earlier::encrypt(self.place, &due, keys, &self.order.name).await?;
         }
         for topic in topics {
             topic.is_all_encrypted = is_encrypted(topic);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::manifest::Topic;
 use vltava_client::offsets::{LATEST, list_offsets};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::TopicPartition;
 
 pub(super) const TOPIC: &str = "_schemas";
@@ -25,6 +26,14 @@ pub(super) async fn is_empty(cluster: &mut Cluster) -> Result<bool, ClientError>
     let times = BTreeMap::from([(TopicPartition::new(TOPIC, 0), LATEST)]);
     let ends = list_offsets(cluster, &times, 0).await?;
     Ok(matches!(ends.into_values().next(), Some(Ok(0))))
+}
+
+/// Whether the cluster has a topic of the schema registry that is in use.
+pub(super) async fn has_records(cluster: &mut Cluster) -> Result<bool, ClientError> {
+    let answer = cluster.metadata(Some(&[TOPIC.to_owned()]), false).await?;
+    let is_missing =
+        answer.topics.iter().all(|it| it.error_code == ErrorCode::UnknownTopicOrPartition.code());
+    Ok(!is_missing && !is_empty(cluster).await?)
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
 use vltava_metadata::masks::MASKED_TAGS;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_objects::archive::{self, Archive, Dependencies, Settings};
 use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
@@ -393,6 +394,13 @@ async fn fill_node(
     let log_manager = LogManager::open(Arc::new(Disk), &dirs, Limits::default())
         .map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
 
+    // The metadata log is in the first log directory by default.
+    let configured = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
+    let metadata_dir = configured.or(dirs.into_iter().next()).unwrap_or_default();
+    if key_name.is_none() {
+        check_topics_have_no_key(&metadata_dir, chosen)?;
+    }
+
     let mut partition_dirs = log_manager.discover().map_err(failed)?;
     partition_dirs.sort_by(|a, b| a.path.cmp(&b.path));
     let mut is_complete = true;
@@ -410,12 +418,24 @@ async fn fill_node(
 
     // Finding no partition is fine only if they are all on other brokers.
     if !has_chosen_partition {
-        // The metadata log is in the first log directory by default.
-        let configured = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
-        let metadata_dir = configured.or(dirs.into_iter().next()).unwrap_or_default();
         check_topics_are_elsewhere(metadata_dir, chosen, settings)?;
     }
     Ok(is_complete)
+}
+
+/// Fails if the metadata log in `dir` shows a master key for one of the topics, which would get
+/// unencrypted records.
+fn check_topics_have_no_key(dir: &Path, chosen: &Chosen) -> Result<(), Failure> {
+    let Ok(stored) = stored_metadata(dir) else { return Ok(()) };
+    for name in chosen.keys() {
+        let setting = stored.image.configs.topic(name).and_then(|all| all.get(ENCRYPTION_KEY));
+        if let Some(key) = setting.and_then(|text| master_key(text)) {
+            return Err(Failure::misread(format!(
+                "{name} is encrypted: add --encryption-key {key}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the node's log directories. Fails unless they all exist.

@@ -132,8 +132,8 @@ pub const RESTORE: Program = Program::new(
             ),
             opt(
                 "--trust-schemas",
-                "Restore topics with masked fields even if the cluster's schema registry may lack \
-                 their schemas or tags. The fields may then be visible to everybody.",
+                "Restore topics even if the cluster's schema registry may lack their schemas or \
+                 tags. Records may then be decoded wrongly, and masked fields be visible.",
             )
             .newer(),
             opt(
