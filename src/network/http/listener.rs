@@ -194,7 +194,7 @@ impl Shared {
         let mut reloads = self.reloads.subscribe();
         loop {
             // A certificate also expires without any reload.
-            let _ = tokio::time::timeout(RELOAD_EVERY, reloads.changed()).await;
+            let _ = timeout(RELOAD_EVERY, reloads.changed()).await;
             if let Some(Err(why)) = connection.certified().map(|certified| certified.check()) {
                 return why;
             }
