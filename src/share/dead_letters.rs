@@ -234,7 +234,8 @@ fn find_queue(
     let leader = queue_topic.partition(partition).and_then(|registration| registration.leader());
 
     Ok(Some(Queue {
-        is_encrypted: is_encrypted(image, topic, &settings),
+        is_encrypted: settings.encryption_key.is_some()
+            || (has_former_key(image, topic) && !settings.encryption_off),
         topic: topic.to_owned(),
         id: TopicIdPartition { topic_id: queue_topic.id, partition },
         leader: leader.ok_or_else(|| format!("{topic}-{partition} has no leader"))?,
@@ -242,11 +243,10 @@ fn find_queue(
     }))
 }
 
-/// Whether `topic`, which has these `settings`, is encrypted. A topic whose `encryption.key` is
-/// removed stays encrypted with its former master key, unless encryption was turned off explicitly.
-fn is_encrypted(image: &Image, topic: &str, settings: &LogConfig) -> bool {
-    let former_key = former_master_key(image, topic).and_then(master_key);
-    settings.encryption_key.is_some() || (former_key.is_some() && !settings.encryption_off)
+/// Whether the `encryption.key` of `topic` was removed. The topic then stays encrypted with its
+/// former master key, unless encryption is turned off explicitly.
+fn has_former_key(image: &Image, topic: &str) -> bool {
+    former_master_key(image, topic).and_then(master_key).is_some()
 }
 
 /// Reads the keys and values of the records from `first_range` on, if the group wants them copied
@@ -269,9 +269,10 @@ async fn read_originals(
 
     let replica = context.partitions.get(&letters.id).ok_or("the partition has moved")?;
     if let Some(mut originals) = try_read_originals(context, &replica, letters, from).await {
-        let settings = replica.settings().log.clone();
+        // Records from the object store do not show whether they were encrypted there.
+        let is_off = replica.settings().log.encryption_off;
         originals.are_encrypted |=
-            is_encrypted(&context.image.load(), &letters.name.topic, &settings);
+            !is_off && has_former_key(&context.image.load(), &letters.name.topic);
         return Ok(originals);
     }
 
