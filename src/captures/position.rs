@@ -1,9 +1,9 @@
 //! How far a capture has come, as the topic `__vltava_captures` stores it.
 //!
 //! The key `ID` has the capture's [`Position`] in the database's log, and each key `ID/OID` the
-//! [`TableState`] of one table. `ID/hidden/OID` has its [`SeenTable`], under a key that release 0.5.0
-//! skips. The values are JSON. A field that this release does not know stops the
-//! capture, because writing the value back would lose it.
+//! [`TableState`] of one table. `ID/hidden/OID` has its [`SeenTable`], and `ID/partitions/OID` its
+//! [`Partitions`]. Release 0.5.0 skips these two keys. The values are JSON. A field that this release
+//! does not know stops the capture, because writing the value back would lose it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::destination::Destination;
 use crate::failure::{Failure, Result};
 use crate::hidden::SeenTable;
+use crate::postgres::catalog::Partitions;
 use crate::postgres::replication::System;
 use crate::postgres::slot::Slot;
 use crate::postgres::{Lsn, Oid, lsn_text};
@@ -64,6 +65,7 @@ pub(crate) struct Stored {
     pub(crate) position: Option<Position>,
     pub(crate) tables: BTreeMap<Oid, TableState>,
     pub(crate) hidden: BTreeMap<Oid, SeenTable>,
+    pub(crate) partitions: BTreeMap<Oid, Partitions>,
     /// Whether there is no position, and the topic of positions was replaced since the capture's creation.
     pub(crate) is_lost: bool,
 }
@@ -142,6 +144,11 @@ pub(crate) fn hidden_key(capture: &Capture, table: Oid) -> String {
     format!("{}/hidden/{table}", capture.id)
 }
 
+/// The key of a table's partitions.
+pub(crate) fn partitions_key(capture: &Capture, table: Oid) -> String {
+    format!("{}/partitions/{table}", capture.id)
+}
+
 /// Reads what `capture` has stored. Its earlier runners must be fenced.
 pub(crate) async fn load(destination: &mut Destination, capture: &Capture) -> Result<Stored> {
     if !destination.topic_settings(CAPTURES_TOPIC).await?.is_only_compacted {
@@ -170,12 +177,15 @@ pub(crate) async fn load(destination: &mut Destination, capture: &Capture) -> Re
     let mut stored = Stored::default();
     for (rest, json) in values {
         let rest = String::from_utf8_lossy(&rest);
+        let oid_after = |prefix: &str| rest.strip_prefix(prefix)?.parse::<Oid>().ok();
         if rest.is_empty() {
             stored.position = Some(serde_json::from_slice(&json).map_err(unreadable)?);
-        } else if let Some(oid) = rest.strip_prefix('/').and_then(|number| number.parse().ok()) {
+        } else if let Some(oid) = oid_after("/") {
             stored.tables.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
-        } else if let Some(oid) = rest.strip_prefix("/hidden/").and_then(|it| it.parse().ok()) {
+        } else if let Some(oid) = oid_after("/hidden/") {
             stored.hidden.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
+        } else if let Some(oid) = oid_after("/partitions/") {
+            stored.partitions.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
         }
     }
 

@@ -115,7 +115,9 @@ async fn delete(job: &Job, mut writer: Writer, stored: Stored) -> Result<()> {
     let keys = stored.tables.keys().map(|oid| Some(*oid)).chain([None]);
     let keys = keys.map(|table| position::key(&job.capture, table));
     let hidden_keys = stored.hidden.keys().map(|oid| position::hidden_key(&job.capture, *oid));
-    let tombstones = keys.chain(hidden_keys).map(|key| (key, None));
+    let partition_keys =
+        stored.partitions.keys().map(|oid| position::partitions_key(&job.capture, *oid));
+    let tombstones = keys.chain(hidden_keys).chain(partition_keys).map(|key| (key, None));
     sender::commit(&mut writer, job.capture.partition, tombstones.collect(), job.now()).await?;
     Ok(forget(&job.context, &job.name, &job.capture.id).await?)
 }

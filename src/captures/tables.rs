@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use crate::hidden::Hidden;
-use crate::postgres::catalog::{Column, Published, Table};
+use crate::postgres::catalog::{Column, Partitions, Published, Table};
 use crate::postgres::visibility::Visibility;
 use crate::postgres::{Lsn, Oid};
 use crate::settings::{Options, Snapshots};
@@ -134,6 +134,9 @@ pub(crate) struct Tables {
     /// Those of them that stay out although the settings choose their names.
     pub(crate) withheld: BTreeSet<Oid>,
     pub(crate) hidden: Hidden,
+    /// The partitions of each partitioned table, as they were last listed.
+    partitions: BTreeMap<Oid, Partitions>,
+    unsaved_partitions: BTreeSet<Oid>,
     /// The tables whose states are not stored yet.
     unsaved: BTreeSet<Oid>,
     /// The tables with a snapshot, in the order in which they are read.
@@ -143,8 +146,12 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(states: BTreeMap<Oid, TableState>, hidden: Hidden) -> Self {
-        Self { states, hidden, ..Self::default() }
+    pub(crate) fn new(
+        states: BTreeMap<Oid, TableState>,
+        hidden: Hidden,
+        partitions: BTreeMap<Oid, Partitions>,
+    ) -> Self {
+        Self { states, hidden, partitions, ..Self::default() }
     }
 
     pub(crate) fn get(&self, oid: Oid) -> Option<&TableState> {
@@ -169,12 +176,42 @@ impl Tables {
     }
 
     pub(crate) fn has_unsaved(&self) -> bool {
-        !self.unsaved.is_empty() || self.hidden.has_unsaved()
+        !self.unsaved.is_empty() || !self.unsaved_partitions.is_empty() || self.hidden.has_unsaved()
     }
 
     /// The states that have changed since the last call. A table that is gone has none.
     pub(crate) fn take_unsaved(&mut self) -> impl Iterator<Item = (Oid, Option<&TableState>)> {
         std::mem::take(&mut self.unsaved).into_iter().map(|oid| (oid, self.states.get(&oid)))
+    }
+
+    /// Like [`Self::take_unsaved`], for the partitions.
+    pub(crate) fn take_unsaved_partitions(
+        &mut self,
+    ) -> impl Iterator<Item = (Oid, Option<&Partitions>)> {
+        let unsaved = std::mem::take(&mut self.unsaved_partitions);
+        unsaved.into_iter().map(|oid| (oid, self.partitions.get(&oid)))
+    }
+
+    /// Notes the `partitions` of a table. Returns the former ones, if they are known and were others.
+    pub(crate) fn replace_partitions(
+        &mut self,
+        oid: Oid,
+        partitions: &Partitions,
+    ) -> Option<Partitions> {
+        if self.partitions.get(&oid) == Some(partitions) {
+            return None;
+        }
+        self.unsaved_partitions.insert(oid);
+        self.partitions.insert(oid, partitions.clone())
+    }
+
+    /// Returns whether the partitions of a table were known.
+    pub(crate) fn forget_partitions(&mut self, oid: Oid) -> bool {
+        let were_known = self.partitions.remove(&oid).is_some();
+        if were_known {
+            self.unsaved_partitions.insert(oid);
+        }
+        were_known
     }
 
     /// Takes a new `listing` of the publication, and begins the snapshots that it calls for.
@@ -198,6 +235,7 @@ impl Tables {
         );
         for oid in gone {
             self.states.remove(&oid);
+            self.forget_partitions(oid);
             self.unsaved.insert(oid);
         }
 
@@ -205,6 +243,7 @@ impl Tables {
             if self.follow_table(options, table, occasion) {
                 let is_keyless =
                     keyless_topics.contains(&options.topics.name(&table.schema, &table.name));
+                self.forget_partitions(table.oid);
                 self.catch_up(options, table.oid, occasion, is_keyless);
             }
         }

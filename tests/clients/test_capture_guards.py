@@ -221,15 +221,25 @@ def test_a_capture_is_planned_applied_exported_and_pruned(
     given(declared, "plan")
 
     exported = yaml.safe_load(capture.tool("export"))
-    assert exported["captures"] == declared["captures"] and POSITIONS not in exported["topics"]
+    exact_copy = {
+        "skipped.operations": "none",
+        "include.generated.columns": False,
+        "slot.failover": True,
+        "topic.creation.default.cleanup.policy": "compact",
+        "value.converter.replace.null.with.default": False,
+    }
+    assert exported["captures"] == {capture.name: {"config": settings | exact_copy}}
+    assert POSITIONS not in exported["topics"]
     given(exported | {"owner": "data"}, "plan")
 
     settings["column.exclude.list"] = "public.orders.item"
     assert "--allow-unmask" in given(declared, "apply", code=FAILED)
     given(declared, "apply", "--allow-unmask")
-    database.sql("INSERT INTO orders VALUES (3, 'cocoa', 1)")
-    until("the new row has no item", lambda: {"id": 3, "cups": 1} in capture.last_rows())
-    assert capture.operations() == [("r", 1), ("r", 2), ("c", 3)]
+    until("the rows have no item", lambda: capture.last_rows() == [{"id": 1, "cups": 2}, {"id": 2, "cups": 1}])
+    assert capture.operations() == [("r", 1), ("r", 2)] * 2
+    database.sql("ALTER TABLE orders ALTER cups SET DEFAULT 10", "TRUNCATE orders")
+    database.sql("INSERT INTO orders VALUES (3, 'cocoa', NULL)")
+    until("the topic equals the table", lambda: capture.last_rows() == [{"id": 3, "cups": None}])
 
     assert "--prune" in given({"owner": "data"}, "apply", code=FAILED)
     assert "--allow-loss" in given({"owner": "data"}, "apply", "--prune", code=FAILED)

@@ -220,6 +220,106 @@ def test_excluded_and_masked_columns_never_reach_a_topic(capture: Capture, form:
     assert b"Bartholomew" in stored and b"@example.com" not in stored and b"card-of-" not in stored
 
 
+def test_hidden_columns_and_tables_stay_hidden_under_new_names(capture: Capture) -> None:
+    database = capture.database
+    database.sql(CUSTOMERS, "CREATE TABLE wages (id int PRIMARY KEY, note text)")
+    database.sql("CREATE TABLE cards (id int PRIMARY KEY, card text) PARTITION BY RANGE (id)")
+    database.sql("CREATE TABLE cards_1 PARTITION OF cards DEFAULT", f"GRANT SELECT ON cards_1 TO {database.name}")
+    for table in "customers", "wages", "cards":
+        database.publish(table)
+    hiding = [
+        "column.exclude.list=public.customers.email,public.cards.card",
+        "column.mask.with.4.chars=public.customers.card",
+        "table.exclude.list=public.wages",
+        "table.include.list=",
+    ]
+    capture.create("--format", "json", *(f"--set={setting}" for setting in hiding))
+    capture.until_phase("streaming")
+
+    # The catalog never shows the capture the name `passing`.
+    capture.command("--pause")
+    database.sql(
+        "ALTER TABLE customers RENAME email TO passing",
+        "INSERT INTO customers VALUES (2, 'Bob', 'unseen@example.org', 'unseen')",
+        "ALTER TABLE customers RENAME passing TO mail",
+        "ALTER TABLE customers RENAME card TO payment",
+        "ALTER TABLE customers RENAME TO clients",
+        "ALTER TABLE wages RENAME TO salaries",
+        "INSERT INTO salaries VALUES (1, 'unseen')",
+        "INSERT INTO cards VALUES (1, 'unseen')",
+        "INSERT INTO clients VALUES (3, 'Cecilia', 'unseen@example.org', 'unseen')",
+    )
+    capture.command("--resume")
+    until("the last change is there", lambda: capture.records("clients"))
+    capture.command("--repair", "--execute")
+    assert "No row differs." in capture.command("--verify")
+
+    assert capture.last_rows("clients")[1] == {"id": 2, "name": "Bob", "payment": "****"}
+    assert capture.last_rows("cards_1") == [{"id": 1}]
+    assert "the table public.salaries, which is excluded as public.wages" in capture.report()["omissions"]
+    assert "by its present name" in capture.command("--alter", "--dry-run", "--set=slot.warning.bytes=1")
+    stored = stored_records(capture.node.directory)
+    assert b"Cecilia" in stored and b"unseen" not in stored
+
+
+def test_a_column_that_is_renamed_before_the_capture_sees_it_stops_the_capture(capture: Capture) -> None:
+    capture.create()
+    capture.until_equal()
+    capture.command("--pause")
+    capture.command("--alter", "--set", "column.exclude.list=public.orders.item")
+    capture.database.sql("ALTER TABLE orders RENAME item TO good", "INSERT INTO orders VALUES (3, 'cocoa', 1)")
+    resuming = subprocess.Popen([binary(), "captures", "-b", capture.node.address, "--capture", capture.name, "--resume"])
+    until("it fails", lambda: "public.orders.item matches no column" in (capture.report().get("failure") or ""))
+    assert capture.operations() == [("r", 1), ("r", 2)]
+
+    capture.command("--alter", "--set", "column.exclude.list=public.orders.good")
+    until("it goes on", lambda: {"id": 3, "cups": 1} in capture.last_rows())
+    resuming.wait()
+
+
+def test_a_copy_gets_the_large_values_that_an_update_leaves_out(capture: Capture) -> None:
+    database = capture.database
+    database.sql("ALTER TABLE orders ALTER item SET STORAGE EXTERNAL", "UPDATE orders SET item = repeat(item, 2000)")
+    capture.create("--iceberg")
+    capture.until_equal()
+
+    # The second row is gone by the time that the capture asks for its value.
+    database.sql("BEGIN", "UPDATE orders SET cups = 7", "DELETE FROM orders WHERE id = 2", "COMMIT")
+    database.sql("UPDATE orders SET id = 3")
+    capture.until_equal()
+    capture.until_lake_equal()
+    assert [operation for operation, _ in capture.operations()].count("r") == 2
+    assert not capture.conditions() and "may differ" not in capture.tool("tables", code=None)
+
+
+def test_rows_of_which_the_publication_sends_nothing_are_reported(capture: Capture) -> None:
+    database, tables = capture.database, ("detached", "emptied", "attached", "grown")
+    database.sql(f"ALTER PUBLICATION {database.slot} SET (publish_via_partition_root)")
+    for table in tables:
+        database.sql(
+            f"CREATE TABLE {table} (id int PRIMARY KEY) PARTITION BY LIST (id)",
+            f"CREATE TABLE {table}_1 PARTITION OF {table} FOR VALUES IN (1)",
+            f"INSERT INTO {table} VALUES (1)",
+        )
+        database.publish(table)
+    capture.create("--format", "json")
+    capture.until_phase("streaming")
+
+    capture.command("--pause")
+    database.sql(
+        "ALTER TABLE detached DETACH PARTITION detached_1",
+        "TRUNCATE emptied_1",
+        "CREATE TABLE attached_2 AS SELECT 2 AS id",
+        "ALTER TABLE attached_2 ALTER id SET NOT NULL",
+        "ALTER TABLE attached ATTACH PARTITION attached_2 FOR VALUES IN (2)",
+        "CREATE TABLE grown_2 PARTITION OF grown FOR VALUES IN (2)",
+    )
+    capture.command("--resume")
+    report = capture.report()
+    assert sorted(it.split()[0] for it in report["differences"]) == sorted(f"public.{it}" for it in tables[:3])
+    assert report["omissions"] == ["the table public.detached_1, which the publication lacks"]
+
+
 def test_each_change_arrives_once_through_a_pause_and_kills(server: Postgres, tmp_path: Path) -> None:
     database = Database(server, "killed")
     database.prepare()
@@ -290,8 +390,11 @@ def test_an_alteration_adds_a_table_and_excludes_a_column(capture: Capture) -> N
 
     capture.command("--alter", "--set", "column.exclude.list=public.customers.email")
     database.sql("INSERT INTO customers VALUES (2, 'Bob', 'bob@example.com', NULL)")
-    until("the new row is there", lambda: len(capture.last_rows("customers")) == 2)
-    assert capture.last_rows("customers")[1] == {"id": 2, "name": "Bob", "card": None}
+    rows = [{"id": 1, "name": "Ann", "card": "card-of-ann"}, {"id": 2, "name": "Bob", "card": None}]
+    until("the old row has lost the column too", lambda: capture.last_rows("customers") == rows)
+    capture.command("--alter", "--set", "column.mask.with.4.chars=public.customers.card")
+    masked = [row | {"card": "****"} for row in rows]
+    until("the old rows have the mask", lambda: capture.last_rows("customers") == masked)
     assert capture.operations() == [("r", 1), ("r", 2)]
     assert "slot.name cannot be changed" in capture.command("--alter", "--set", "slot.name=other", code=FAILED)
 
@@ -360,9 +463,10 @@ def test_names_that_match_nothing_are_pointed_out(capture: Capture) -> None:
     assert "matches no" not in capture.create(*(f"--set={setting}" for setting in right))
     capture.until_phase("streaming")
 
-    for setting in "column.exclude.list", "column.mask.with.4.chars":
-        told = capture.command("--alter", "--dry-run", "--set", f"{setting}=public.orders.typo")
-        assert re.search(r"(?m)^note: .*public\.orders\.typo.* matches no column", told), told
+    for setting in "column.exclude.list", "column.mask.with.4.chars", "schema.exclude.list":
+        misspelt = ["--alter", "--dry-run", "--set", f"{setting}=public.orders.typo"]
+        assert f"public.orders.typo matches no {setting.split('.')[0]}" in capture.command(*misspelt, code=FAILED)
+        capture.command(*misspelt, "--set", "unmatched.expressions=public.orders.typo")
     told = capture.command("--alter", "--dry-run", "--tables", "public.orders,public.typo")
     assert re.search(r"(?m)^note: .*public\.typo.* matches no table", told), told
     assert "not repaired, since" in capture.command("--repair", "--tables", "public.typo", "--execute", code=FAILED)

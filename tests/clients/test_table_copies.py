@@ -1,6 +1,7 @@
 """Tables of last values as copies of a database. The records have the forms that Debezium 3.7 gives them."""
 
 import json
+import shutil
 import math
 from collections.abc import Iterator
 from pathlib import Path
@@ -238,6 +239,18 @@ def test_a_rebuilt_table_keeps_its_properties(dev: Dev) -> None:
     dev.tables("--alter=kafka.clicks", "--set=vltava.retention.days=30", "--set=gc.enabled=false", "--execute")
     assert rebuild("schema") == "gc.enabled=false\nvltava.retention.days=30\n"
     assert rebuild("last") == "gc.enabled=false\n"
+
+    # A file in the place of the folder `dropped` makes the store fail.
+    tool("configs", "-b", dev.address, "--alter", "--topic=clicks", "--add-config=iceberg.mode=off")
+    until("the writer ends", lambda: not status(dev.address, "clicks").get("writer"))
+    dropped = Path(dev.directory) / "tables/dropped"
+    shutil.rmtree(dropped, ignore_errors=True)
+    dropped.touch()
+    assert "is not dropped" in dev.tables("--drop", "kafka.clicks", "--execute")
+    assert "kafka.clicks" in dev.tables()
+    dev.tables("--drop", "kafka.clicks", "--lose-properties", "--execute")
+    dropped.unlink()
+    until("the table is gone", lambda: "kafka.clicks" not in dev.tables())
 
 
 def test_a_person_is_erased_from_plain_json_by_a_path(dev: Dev, tmp_path: Path) -> None:

@@ -5,7 +5,9 @@ import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+import pyarrow.parquet as pq
 import pytest
 from botocore.auth import SigV4Auth
 from botocore.credentials import Credentials
@@ -44,6 +46,10 @@ class Lake(MaskedSite):
 
     def until_has_values(self, table: str, *values: bytes) -> None:
         assert [row["value"] for row in self.readers().until_rows(table, len(values))] == list(values)
+
+
+def writer_of(site: Lake, topic: str) -> dict[str, Any]:
+    return status(site.address, topic)["writer"] or {}
 
 
 @pytest.fixture
@@ -111,9 +117,23 @@ def test_a_masked_field_reaches_a_table_only_with_the_permission(site: Lake) -> 
     with pytest.raises(Refused, match="(?i)authoriz"):
         site.run_as("bob", "console-consumer", "--topic", "customers", *posing)
     site.run("configs", "--alter", "--topic", "customers", "--delete-config", "iceberg.unmasked.tags")
+    until("the table is filled again", lambda: writer_of(site, "customers").get("masked") == ["PII"])
+    assert SECRET[:-1] not in str(site.readers().until_rows("customers", 3))
+    files = list((site.directory / "lake").rglob("*.parquet"))
+    assert files and all(SECRET[:-1] not in str(pq.read_table(file).to_pylist()) for file in files)
+
+    # Now only the table has the first record.
+    site.set("customers", "iceberg.unmasked.tags=PII", "ann")
+    site.put("customers", [person(schema_id, 3)])
+    site.readers().until_rows("customers", 4)
+    site.topic("customers").delete_records(1)
+    site.run("configs", "--alter", "--topic", "customers", "--delete-config", "iceberg.unmasked.tags")
     until_problem(site.address, "has earlier rows in which the tag PII is not masked")
+    with pytest.raises(ForbiddenError, match="the tag PII is not masked"):
+        site.readers("bob").table("customers")
     site.put("customers", [person(schema_id + 20, 3)])
     until_problem(site.address, "up to five minutes: the topic is masked")
+    assert writer_of(site, "customers")["rows"] == 4
 
 
 def test_the_catalog_has_the_logins_and_the_acls_of_the_cluster(site: Lake) -> None:

@@ -3,7 +3,7 @@
 //! The catalog shows the present, while the stream may still be in the past. So the stream's own
 //! description of a table counts wherever it has one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -14,6 +14,9 @@ use crate::failure::Result;
 
 /// The most tables that one query should describe.
 pub(crate) const TABLES_IN_QUERY: usize = 100;
+
+/// The id of each partition of a table, with the number of its file.
+pub(crate) type Partitions = BTreeSet<(Oid, Oid)>;
 
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Publication {
@@ -39,6 +42,8 @@ pub(crate) struct Published {
     pub(crate) version: String,
     /// The schemas and the names of the partitioned tables above it.
     pub(crate) roots: Vec<(String, String)>,
+    /// Set if it is partitioned.
+    pub(crate) partitions: Option<Partitions>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -176,7 +181,13 @@ impl Connection {
                         SELECT json_build_array(nspname, relname)
                         FROM pg_partition_ancestors(c.oid) JOIN pg_class above ON above.oid = relid
                         JOIN pg_namespace home ON home.oid = above.relnamespace WHERE above.oid <> c.oid
-                    ) ELSE '{{}}' END AS roots
+                    ) ELSE '{{}}' END AS roots,
+                    CASE WHEN c.relkind = 'p' THEN ARRAY(
+                        WITH RECURSIVE below (id) AS (
+                            SELECT c.oid UNION SELECT inhrelid FROM pg_inherits JOIN below ON inhparent = id)
+                        SELECT json_build_array(id::int8, leaf.relfilenode::int8)
+                        FROM below JOIN pg_class leaf ON leaf.oid = id WHERE leaf.relkind = 'r'
+                    ) END AS partitions
              FROM pg_publication_tables listed
              JOIN pg_publication p ON p.pubname = listed.pubname
              JOIN pg_namespace n ON n.nspname = listed.schemaname
@@ -186,6 +197,29 @@ impl Connection {
             literal(publication)
         ))
         .await
+    }
+
+    /// The schemas and the names of the tables that could be published without harm. Partitions are left out.
+    pub(crate) async fn publishable_tables(&mut self) -> Result<Vec<(String, String)>> {
+        let sql = "
+            SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+            WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition
+              AND n.nspname NOT IN ('pg_catalog', 'information_schema')
+              AND (c.relreplident = 'f'
+                   OR c.oid IN (SELECT indrelid FROM pg_index WHERE indisprimary OR indisreplident))
+            ORDER BY 1, 2";
+        let pair = |row: Vec<String>| {
+            let [schema, name] = <[String; 2]>::try_from(row).map_err(|_| unexpected_answer())?;
+            Ok((schema, name))
+        };
+        self.query(sql).await?.into_iter().map(pair).collect()
+    }
+
+    /// Whether any of these tables has ever had a row.
+    pub(crate) async fn has_rows(&mut self, oids: Vec<Oid>) -> Result<bool> {
+        let ids = oid_array(oids);
+        let sql = format!("SELECT bool_or(pg_relation_size(id) > 0) FROM unnest({ids}) id");
+        Ok(self.value(&sql).await? == "t")
     }
 
     /// Describes those of the tables that still exist.

@@ -229,10 +229,12 @@ impl Session<'_> {
         } else if self.destination.topic_settings(&target.layout.topic).await?.is_compacted {
             // The event has no key, so a compacted topic would refuse it.
             self.delete_all_keys(&target, &source).await?;
+            self.follow_truncation(oid);
         } else if self.options.unwrap.is_some() {
             self.tables.doubt(oid, Doubt::SkippedTruncation);
         } else {
             self.write(&mut target, Operation::Truncate, &source).await?;
+            self.follow_truncation(oid);
         }
         self.pass_change().await;
         Ok(())

@@ -10,6 +10,7 @@
 //! * `hiding` keeps renamed tables and columns hidden, and `large_values` completes updates.
 //! * `inherited` finishes the change at which a connector has stopped, after a takeover.
 //! * `upkeep` follows the publication, and keeps the report current.
+//! * `publication` notices the rows of which the database sends nothing.
 //! * `checks` stores the result of a check.
 
 mod changes;
@@ -17,6 +18,7 @@ mod checks;
 mod hiding;
 mod inherited;
 mod large_values;
+mod publication;
 mod snapshot;
 mod start;
 mod sweep;
@@ -131,7 +133,7 @@ pub(crate) async fn run(
         position: started.position,
         saved: (0, Instant::now()),
         is_asked: false,
-        tables: Tables::new(stored.tables, Hidden::new(stored.hidden)),
+        tables: Tables::new(stored.tables, Hidden::new(stored.hidden), stored.partitions),
         transaction: None,
         previous_commit: None,
         relations: HashMap::new(),
@@ -251,6 +253,9 @@ impl Session<'_> {
         }
         for (oid, seen) in self.tables.hidden.take_unsaved() {
             states.insert(position::hidden_key(capture, oid), Some(encode(seen)));
+        }
+        for (oid, partitions) in self.tables.take_unsaved_partitions() {
+            states.insert(position::partitions_key(capture, oid), partitions.map(encode));
         }
 
         if commit == Commit::Now {

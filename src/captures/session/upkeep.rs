@@ -34,6 +34,8 @@ pub(super) struct Upkeep {
     /// Whether it has once got there.
     has_caught_up: bool,
     omissions: BTreeSet<String>,
+    /// The chosen tables that the publication lacks.
+    unpublished: Vec<String>,
 }
 
 impl Upkeep {
@@ -46,6 +48,7 @@ impl Upkeep {
             goal: None,
             has_caught_up: false,
             omissions: BTreeSet::new(),
+            unpublished: Vec::new(),
         }
     }
 }
@@ -121,6 +124,8 @@ impl Session<'_> {
         self.withhold_tables(&listing);
         self.tables.follow(self.options, listing, occasion.unwrap_or(later));
         self.follow_columns().await?;
+        self.follow_partitions().await?;
+        self.upkeep.unpublished = self.unpublished_tables().await?;
         if self.tables.has_new_snapshot {
             self.reading.forget_target();
         }
@@ -230,6 +235,11 @@ impl Session<'_> {
         report.unread_tables = self.tables.unread.len();
         report.differences = differences;
         report.omissions = self.upkeep.omissions.iter().cloned().collect();
+        for name in self.upkeep.unpublished.iter().take(REPORTED_MAX) {
+            report
+                .omissions
+                .push(format!("the table {}, which the publication lacks", OnOneLine(name)));
+        }
         report.repair.clone_from(&self.position.repair);
         report.unknown_tables = Vec::from_iter(unknown_tables);
     }
