@@ -5,7 +5,8 @@
 //! That is safe if each majority of the old voters shares a node with each majority of the new ones. Otherwise both
 //! sets can elect a leader at once, or the new one can elect a leader without the committed records.
 //!
-//! An unsafe change only causes a warning: all nodes may have it already, or the other controllers may be lost.
+//! The node starts after an unsafe change: all nodes may have it already, or the other controllers may be lost. But it
+//! treats its log as incomplete, and so helps to elect only the best log of the new voters.
 
 use std::collections::BTreeSet;
 use std::io;

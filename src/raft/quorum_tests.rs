@@ -14,7 +14,7 @@ use crate::actor_tests::{spec, start, stop, topic};
 use crate::machine::shape::OffsetAndEpoch;
 use crate::machine::step::ElectionRequest;
 use crate::testing::{Network, thread_clock};
-use crate::voters::{ReplicaKey, VoterSet};
+use crate::voters::{Endpoint, ReplicaKey, VoterSet};
 use vltava_log::files::Files;
 use vltava_log::files::memory::MemoryFiles;
 use vltava_protocol::clock::Clock;
@@ -61,9 +61,15 @@ impl Voters {
     }
 
     fn add(&mut self, id: NodeId, files: MemoryFiles) {
+        self.add_with(id, files, Vec::new());
+    }
+
+    /// Only a node with `endpoints` counts as a controller, and marks an empty log.
+    fn add_with(&mut self, id: NodeId, files: MemoryFiles, endpoints: Vec<Endpoint>) {
         let voters = [1, 2, 3].map(|id| (id, "localhost", port(id)));
         let spec = QuorumSpec {
             me: key(id),
+            endpoints,
             cluster_id: self.cluster_id.to_owned(),
             fixed_voters: Some(VoterSet::fixed("CONTROLLER", voters)),
             // Longer than a fetch waits for records, or idle followers would elect another leader.
@@ -161,6 +167,48 @@ fn a_new_leader_takes_over_from_one_that_stops_and_one_that_is_cut_off() {
             })
             .collect();
         assert!(logs[0] == logs[1] && logs[1] == logs[2], "the logs differ");
+    });
+}
+
+#[test]
+fn a_voter_with_a_new_disk_withholds_its_vote_until_it_has_caught_up() {
+    System::new().block_on(async {
+        let mut voters = Voters::start();
+        let (leader, committed) = voters.begin().await;
+        let others: Vec<NodeId> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
+        let emptied = others[0];
+        let epoch = voters.members[&leader].quorum.leader_and_epoch().epoch;
+        let old = voters.members.remove(&emptied).expect("a member");
+        stop(&old.top, old.end).await;
+
+        // The new node is alone at first, so that it cannot catch up.
+        let mut alone = Voters {
+            network: Arc::default(),
+            members: BTreeMap::new(),
+            clock: voters.clock.clone(),
+            cluster_id: voters.cluster_id,
+        };
+        let files = MemoryFiles::new();
+        let endpoint =
+            Endpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: port(emptied) };
+        alone.add_with(emptied, files.clone(), vec![endpoint]);
+        let mark = Path::new("/data/__cluster_metadata-0/quorum-incomplete");
+        let new = alone.members.remove(&emptied).expect("a member");
+        let request = ElectionRequest::Vote {
+            candidate: key(others[1]),
+            epoch,
+            last: OffsetAndEpoch::new(committed, epoch),
+            voter: key(emptied),
+            pre_vote: true,
+        };
+        let answer = new.quorum.elect(request).await;
+        assert_eq!((answer.code, answer.granted), (None, false));
+        assert!(files.len(mark).is_ok());
+
+        stop(&new.top, new.end).await;
+        voters.add(emptied, files.clone());
+        until(|| files.len(mark).is_err()).await;
+        assert!(voters.members[&emptied].quorum.view().expect("open").log_end_offset() > committed);
     });
 }
 

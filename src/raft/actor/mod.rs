@@ -197,9 +197,8 @@ impl QuorumActor {
 
         // Only controllers have endpoints. They warn of an unsafe edit of the configured voters.
         let is_controller = !spec.endpoints.is_empty();
-        if is_controller {
-            configured::check_voter_change(&store, state, &history)?;
-        }
+        let has_other_majorities =
+            is_controller && !configured::check_voter_change(&store, state, &history)?;
 
         // A sole voter that has lost nothing becomes leader without fetching, and can skip this
         // sync.
@@ -214,7 +213,9 @@ impl QuorumActor {
         // A controller that has voted with an empty log keeps the mark that it had then, or none.
         let is_new = shape.end == 0 && state.voted.is_none();
         let has_lost_records = lost_end.offset > 0 || store.ledger().noted_commit > shape.end;
-        if is_controller && !voters.is_only(spec.me) && (is_new || has_lost_records) {
+        // After such an edit of the voters, a majority of them may lack committed records too.
+        let may_lack_records = is_new || has_lost_records || has_other_majorities;
+        if is_controller && !voters.is_only(spec.me) && may_lack_records {
             incomplete_mark::set(&*spec.files, store.dir())?;
         }
         let is_incomplete = incomplete_mark::is_set(&*spec.files, store.dir())?;
