@@ -9,6 +9,7 @@ use crate::copies;
 use crate::mirrors::entry_record;
 use vltava_client::admin::topics;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{mirrors, undo};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::{SWITCH, TOPIC};
@@ -179,4 +180,27 @@ fn a_new_mirror_does_not_take_the_id_of_a_deleted_topic_that_may_return() {
     };
     assert!(takes_id("unused", TopicId::from_bytes([9; 16])));
     assert!(!takes_id("used", deleted_id));
+}
+
+#[test]
+fn a_topic_that_replaces_an_encrypted_namesake_keeps_encrypting() {
+    let cluster = &mut former_source();
+    let topic_id = create(cluster, "old", None);
+    delete(cluster, "old");
+    create(cluster, "old", None);
+    let encrypt = set_config(ResourceType::TOPIC.0, "old".into(), ENCRYPTION_KEY, Some("k".into()));
+    let reply = cluster.send(encrypt, 1);
+    assert_eq!(reply.responses[0].error_code, 0, "{reply:?}");
+
+    let source = Source {
+        topic: "old".to_owned(),
+        topic_id,
+        epoch: 1_000,
+        ends: vec![9],
+        namesake_as: Some("interim".to_owned()),
+        ..Source::default()
+    };
+    create(cluster, "old", Some(source));
+    let configs = &cluster.machine.image().configs;
+    assert_eq!(configs.value(ResourceType::TOPIC, "old", ENCRYPTION_KEY), Some("k"));
 }

@@ -6,8 +6,10 @@
 
 use super::RequestStamp;
 use crate::machine::Machine;
+use vltava_config::master_key;
 use vltava_metadata::acls::PREFIXED;
 use vltava_metadata::configs::ConfigMap;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::topics::{TopicImage, is_reserved};
 use vltava_metadata::{Image, masks, support, tables, undo};
 use vltava_protocol::acl::Acl;
@@ -118,6 +120,14 @@ impl Machine {
         }
 
         *settings = former.settings;
+        // The namesake's producers go on writing under this name, and rely on its encryption.
+        let namesake = source.namesake.and_then(|id| image.topics.by_id(id));
+        if let Some(namesake) = namesake
+            && let Some(key) = undo::describe(image, namesake).settings.remove(ENCRYPTION_KEY)
+            && master_key(&key).is_some()
+        {
+            settings.insert(ENCRYPTION_KEY.to_owned(), key);
+        }
         // Keep `iceberg.mode` only under the old name. Under another name, the records would be
         // copied into a second Iceberg table.
         settings.retain(|key, _| key != tables::MODE || name == former.name);
