@@ -118,6 +118,10 @@ def test_deleted_records_return_with_the_outcome_of_their_transaction(nodes: Clu
     until("a segment has left", lambda: nodes.segments(topic, 1)[0].stem > f"{1:020}")
     undo(nodes, act(nodes, topic.name, "7 records deleted"), "--execute")
     assert Topic(nodes, f"{topic.name}-restored").read() == values(1, 3) + values(5, 12)
+    # The manual's way to append them again takes neither aborted records nor those that the topic still has.
+    bounds = ["--partition", "0", "--before-offset", "8", "--isolation-level", "read_committed", "--json"]
+    printed = run(nodes, "console-consumer", "--topic", f"{topic.name}-restored", *bounds)
+    assert [json.loads(line)["offset"] for line in printed.splitlines()] == [1, 2, 6, 7]
     assert topic.read() == values(7, 12)
     assert f'who="User:ANONYMOUS" partition={topic.name}-0 records=7' in logs(nodes)
 
@@ -367,6 +371,18 @@ def test_answered_deletions_survive_a_kill_of_all_nodes_and_the_delay_of_a_topic
 
 def with_starts(nodes: Cluster, broker: int) -> list[Path]:
     return [log_dir for log_dir in nodes.log_dirs(broker) if (log_dir / "log-start-offset-checkpoint").exists()]
+
+
+def test_deleted_records_do_not_return_with_a_replica_that_was_away(tmp_path: Path) -> None:
+    with running(tmp_path, 3) as nodes:
+        topic = nodes.create([2, 3], settings={"retention.ms": -1, "min.insync.replicas": 2}).produce(0, 6)
+        nodes.servers[3].stop()
+        topic.delete_records(4)
+        nodes.servers[2].stop()
+        nodes.servers[3].start()
+        until("it leads", lambda: topic.state()["leader_id"] == 3)
+        until("it answers", lambda: topic.offset(EARLIEST) >= 0)
+        assert topic.offset(EARLIEST) == 4
 
 
 def test_kept_files_make_room_for_producers(tmp_path: Path) -> None:

@@ -57,6 +57,21 @@ def test_the_records_of_a_namesake_move_to_another_name(nodes: Cluster) -> None:
         undo(nodes, topic.name, "--execute")
 
 
+def test_a_plan_names_the_share_groups_that_lose_their_positions(nodes: Cluster) -> None:
+    topic = nodes.create([1], settings=KEPT).produce(0, 2)
+    member = {"group_id": "workers", "member_id": "bWVtYmVybWVtYmVybWVtYg"}
+
+    def beats(**fields: Any) -> bool:
+        coordinator = nodes.ask("FindCoordinator", 3, {"key": "workers"})["node_id"]
+        return coordinator >= 0 and nodes.ask("ShareGroupHeartbeat", 1, member | fields, coordinator)["error_code"] == 0
+
+    until("the member has joined", lambda: beats(subscribed_topic_names=[topic.name]))
+    delete(topic)
+    assert f"lost their positions in {topic.name}: workers" in undo(nodes, topic.name, "--execute", code=1)
+    assert beats(member_epoch=-1)
+    assert "their positions do not return: workers" in undo(nodes, topic.name, "--execute")
+
+
 def test_the_same_command_again_does_not_repeat_the_mistake(nodes: Cluster) -> None:
     topic = nodes.create([1], settings=KEPT).produce(0, 6)
     commit(topic, "again", 5)

@@ -50,27 +50,35 @@ def status(nodes: Brokers) -> str:
     return tool("cluster", "status", "-b", nodes.address, "--json").stdout
 
 
-def test_a_plan_names_the_records_that_moves_have_given_up(nodes: Cluster) -> None:
-    topic = shortened(nodes, [1], [2], [2])
-    deletion = act(nodes, topic.name, "12 records deleted")
+def test_deleted_records_return_after_their_replicas_have_moved(nodes: Cluster) -> None:
+    topic = shortened(nodes, [1], [2], [2], [2, 1])
+    deletion = act(nodes, topic.name, "16 records deleted")
     topic.at(1).move([1])
     change_disk(nodes, 2, topic.name, 2)
-    told = undo(nodes, deletion, "--execute", code=1)
-    assert all(f"-restored-{at} will lack the offsets 0 to 3" in told for at in (1, 2)), told
-    assert "12 records deleted, 8 no longer kept" in told
-    undo(nodes, deletion, "--execute", "--force")
-    assert Topic(nodes, f"{topic.name}-restored").read()[:4] == values(0, 4)
+    topic.at(3).move([1])
+    until("they have left", lambda: not list(nodes.directory.glob(f"2/*/{topic.name}-[13]")))
+
+    refused = tool("drain", "-b", nodes.address, "--replicas", "2")
+    assert refused.returncode == 1 and deletion in refused.stderr and "--accept-harm" in refused.stderr
+    accepted = tool("drain", "-b", nodes.address, "--replicas", "--accept-harm", "--dry-run", "2")
+    assert "would move" in accepted.stdout, accepted.stderr
+
+    assert "Warning" not in undo(nodes, deletion, "--execute")
+    restored = Topic(nodes, f"{topic.name}-restored")
+    assert [restored.at(number).read()[:4] for number in range(4)] == [values(0, 4)] * 4
     undo(nodes, "--purge", "--topic", topic.name, "--execute")
     assert not list(nodes.directory.glob(f"*/*/{topic.name}-?.*-delete"))
 
 
-def test_the_share_of_a_new_replica_does_not_pass_for_all_that_a_retention_has_taken(nodes: Cluster) -> None:
+def test_the_share_of_one_replica_does_not_pass_for_all_that_a_retention_has_taken(nodes: Cluster) -> None:
     topic = nodes.create([1], settings=SMALL).produce(0, 6)
     topic.alter({"retention.bytes": 0})
     topic.until_offset(EARLIEST, 6)
     topic.move([2])
     topic.produce(6, 8).until_offset(EARLIEST, 8)
-    assert "will lack the offsets 0 to 5" in undo(nodes, topic.name, "--execute", code=1)
+    assert "will lack the offsets 6 to 7" in undo(nodes, topic.name, "--execute", code=1)
+    undo(nodes, topic.name, "--execute", "--force")
+    assert Topic(nodes, f"{topic.name}-restored").read()[:6] == values(0, 6)
 
 
 def test_a_reset_is_taken_back_after_its_coordinator_has_changed_disks(nodes: Cluster) -> None:
