@@ -21,7 +21,7 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link_sync::Part;
 use vltava_protocol::mirrors::questions::fingerprint;
-use vltava_protocol::mirrors::state::Phase;
+use vltava_protocol::mirrors::state::{Mirror, Phase};
 use vltava_protocol::principal::{ROLE, is_group_or_role};
 
 const DENY: i8 = 2;
@@ -129,17 +129,24 @@ fn fingerprint_of(acl: &Acl) -> String {
     fingerprint(encode_acl(acl).as_bytes())
 }
 
-/// The link's topics, divided by whether they take writes here, or are about to.
+/// The link's topics that take writes here, or are about to, and the topics that any link still
+/// mirrors from the same source.
 fn link_topics(round: &Round<'_>) -> LinkTopics {
     let image = round.context.image();
+    let is_own = |mirror: &Mirror| mirror.link == round.link.name;
+    let sources: BTreeSet<_> = mirrors::mirrors(&image)
+        .filter(|(_, mirror)| is_own(mirror))
+        .map(|(_, mirror)| mirror.source_cluster)
+        .collect();
+
     let mut topics = LinkTopics::default();
     for (topic, mirror) in mirrors::mirrors(&image) {
-        if mirror.link != round.link.name {
-            continue;
-        }
         let is_stopped = matches!(mirror.phase, Phase::Sealing | Phase::Stopped);
-        let names = if is_stopped { &mut topics.stopped } else { &mut topics.running };
-        names.insert(topic.name.to_string());
+        if is_stopped && is_own(&mirror) {
+            topics.stopped.insert(topic.name.to_string());
+        } else if !is_stopped && sources.contains(&mirror.source_cluster) {
+            topics.running.insert(topic.name.to_string());
+        }
     }
     topics
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::clients::{judge_clients, judge_group_settings, judge_members};
 use super::leftovers::Comparison;
-use super::reversal::judge_reversal;
+use super::reversal::{judge_keys, judge_reversal};
 use crate::command::{Failure, counted};
 use crate::link;
 use crate::mirrors::{SPREAD_MAX, parse_patterns, properties};
@@ -84,6 +84,7 @@ pub(super) async fn make(
     let has_selected_topics = parsed.has("topics") || parsed.has("exclude");
     judge_topics(&mut findings, sides, &order, has_selected_topics);
     judge_reversal(&mut findings, source, destination, &order, new_link.as_mut()).await?;
+    judge_keys(&mut findings, source, destination, &order.topics).await?;
     // If the user has deliberately left topics behind, no client is redirected.
     let is_partial_on_purpose = has_selected_topics && !moves_clients;
     if !is_partial_on_purpose {

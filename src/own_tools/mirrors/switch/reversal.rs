@@ -10,6 +10,8 @@ use crate::link;
 use crate::takeover::check::report::{Findings, list_some};
 use vltava_client::admin::settings;
 use vltava_client::{ClientError, Cluster, mirrors};
+use vltava_config::master_key;
+use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_operations::switch::Order;
 use vltava_protocol::mirrors::link::{Link, REMOTE_SWITCHES, REMOTE_TOPICS, TIERED, remote_kind};
 
@@ -80,6 +82,33 @@ pub(super) async fn judge_reversal(
             "they are tiered here, and the source's link would refuse to mirror them",
             "accept that in mirror.remote.topics.include of that link, or with --mirror-config",
         );
+    }
+    Ok(())
+}
+
+/// Adds an obstacle for the `topics` that only the destination encrypts. The source would not mirror them
+/// back, unless it has chosen to store them in clear.
+pub(super) async fn judge_keys(
+    findings: &mut Findings,
+    source: &mut Cluster,
+    destination: &mut Cluster,
+    topics: &[String],
+) -> Result<(), Failure> {
+    let keys = [ENCRYPTION_KEY];
+    let at_source = settings::topic_values(source, topics, &keys).await.map_err(link::at_source)?;
+    let here = settings::topic_values(destination, topics, &keys).await?;
+
+    let only_here = topics.iter().filter(|topic| {
+        let [here, there] = [&here, &at_source].map(|all| all.get(*topic)?.get(ENCRYPTION_KEY));
+        here.is_some_and(|name| master_key(name).is_some())
+            && there.is_none_or(|name| name.is_empty())
+    });
+    let names = list_some(only_here);
+    if !names.is_empty() {
+        let cause =
+            "they are encrypted only here, and the source would not mirror them back in clear";
+        let next = "give them an encryption.key at the source, which may be none";
+        findings.obstacle("encryption", names, cause, next);
     }
     Ok(())
 }
