@@ -113,7 +113,7 @@ def test_a_failover_is_not_undone(site: Declared) -> None:
     site.ends(0, "apply", files)
     site.ends(0, "plan", site.tool("export").encode())
     assert "still mirrors moved" in site.ends(1, "apply --prune", {"owner": "dr"})
-    site.tool("cluster-mirrors --stop --now --mirror east")
+    site.tool("cluster-mirrors --stop --now --no-fence --mirror east")
     assert site.ends(0, "apply", files) == "All brokers show the result.\n"
     assert "STOPPED" in site.tool("cluster-mirrors --describe")
 

@@ -514,6 +514,12 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
         shows_after_reload("MIRRORING")
         for button, result in (("Pause", "PAUSED"), ("Fail over", "Failed over at offset")):
             browser.button(button).click()
+            if button == "Fail over":
+                browser.button(button, "dialog").click()
+                browser.shows("The source still answers", "dialog")
+                # Drops the refused call.
+                browser.complaints()
+                browser.fill(source="goes on taking writes")
             browser.button(button, "dialog").click()
             until("the dialog is closed", lambda: not browser.text("dialog"))
             shows_after_reload(result)

@@ -47,7 +47,7 @@ def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites) -> None:
     west.topic("people").until_offset(LATEST, 3)
     assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
     until("the conflict is listed", lambda: west.web_as("bob").ok("GET", "/masks/people")["problems"])
-    west.mirror("east", "--stop", "--now")
+    west.mirror("east", "--stop", "--now", "--no-fence")
     west.mirror("east", "--delete")
     assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
     west.put("people", [person(third, 3, "its own")])

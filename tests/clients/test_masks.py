@@ -412,7 +412,7 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
         site.topic("leaves").move([1, 2])
         site.mirror("far", "--start", "--truncate", "--topics", "leaves")
         until("the cut is refused", lambda: "may lack masked fields" in site.mirror("far", "--describe"))
-        site.mirror("far", "--stop", "--now")
+        site.mirror("far", "--stop", "--now", "--no-fence")
         assert site.topic("leaves").read()[:20] == people(schema_id, 20)
 
 

@@ -15,6 +15,8 @@ from support import TOP, apache_kafka
 from support.mixed_cluster import PASSWORD, jaas
 from support.node import KAFKA, binary
 
+OWN_RETENTION = {"mirror.topic.properties.exclude": "retention.ms"}
+
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
 def test_a_planned_switch_from_kafka_loses_nothing_and_repeats_nothing(tmp_path: Path) -> None:
@@ -64,23 +66,25 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         assert_same("the destination's topic", stored_at(destination.address), writer.committed)
 
 
-def test_a_mirror_goes_on_when_the_source_has_deleted_the_end_of_an_open_transaction(tmp_path: Path) -> None:
+def test_a_mirror_that_skips_a_gap_aborts_only_the_transactions_that_have_ended(tmp_path: Path) -> None:
     with stage_in(tmp_path) as stage:
         source = Region(stage, "source").format().start()
         destination = Region(stage, "destination").format().start()
         source.create(TOPIC, 1)
-        link = Link("there", source, destination).configure("--create", {})
+        link = Link("there", source, destination).configure("--create", OWN_RETENTION)
         link.start(TOPIC)
-        producer = Producer(client(source.address, **{"transactional.id": "streams"}))
+        producer, slow = (Producer(client(source.address, **{"transactional.id": it})) for it in ("streams", "slow"))
         producer.init_transactions(TIMEOUT)
+        slow.init_transactions(TIMEOUT)
 
-        def write(value: str) -> None:
-            producer.begin_transaction()
-            producer.produce(TOPIC, value)
-            assert producer.flush(TIMEOUT) == 0
+        def write(value: str, writer: Producer = producer) -> None:
+            writer.begin_transaction()
+            writer.produce(TOPIC, value)
+            assert writer.flush(TIMEOUT) == 0
 
         write("open")
-        link.until(TOPIC, "the record arrives", lambda found: found[0]["destination_offset"] == 1)
+        write("still open", slow)
+        link.until(TOPIC, "the records arrive", lambda found: found[0]["destination_offset"] == 2)
         destination.node.stop()
         producer.commit_transaction(TIMEOUT)
         write("missed")
@@ -88,14 +92,16 @@ def test_a_mirror_goes_on_when_the_source_has_deleted_the_end_of_an_open_transac
         write("kept")
         producer.commit_transaction(TIMEOUT)
         admin = AdminClient(client(source.address))
-        for deleted in admin.delete_records([TopicPartition(TOPIC, 0, 4)]).values():
+        for deleted in admin.delete_records([TopicPartition(TOPIC, 0, 5)]).values():
             deleted.result(TIMEOUT)
 
         destination.start()
-        link.until(TOPIC, "it goes on behind the gap", lambda found: found[0]["destination_offset"] == 6)
-        reading = f"console-consumer --topic {TOPIC} --partition 0 --offset 0 --max-messages 1"
+        link.until(TOPIC, "it goes on behind the gap", lambda found: found[0]["destination_offset"] == 7)
+        slow.commit_transaction(TIMEOUT)
+        link.until(TOPIC, "the commit arrives", lambda found: found[0]["destination_offset"] == 8)
+        reading = f"console-consumer --topic {TOPIC} --partition 0 --offset 0 --exit-at-end"
         isolation = ["--isolation-level", "read_committed", "--bootstrap-server", destination.address]
-        assert output_of(binary(), *reading.split(), *isolation) == "kept\n"
+        assert output_of(binary(), *reading.split(), *isolation) == "still open\nkept\n"
 
 
 def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_address(tmp_path: Path) -> None:
@@ -120,5 +126,5 @@ def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_add
         assert destination.committed("readers", TOPIC, 1)[0] < 0
         with source.asker("readers") as asker:
             asker.commit(offsets=[TopicPartition(TOPIC, 0, 1)], asynchronous=False)
-        link.stop(TOPIC, "--now")
+        link.stop(TOPIC, "--now", "--no-fence")
         assert destination.committed("readers", TOPIC, 1) == [1]

@@ -59,6 +59,7 @@ def sites(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Site]]:
         for site in (eu, us, hub):
             site.grant()
             site.give_secret("pepper")
+            site.give_secret("cards", MASTER[::-1])
         for site, names in (eu, "ab"), (us, "ba"):
             fields = [{"name": name, "type": "long"} for name in names]
             site.add_schema("Pair", {"type": "record", "name": "Pair", "fields": fields})
@@ -109,15 +110,52 @@ def test_one_deserializer_reads_regions_whose_ids_and_references_collide(sites: 
 
 def test_without_a_prefix_conflicts_of_names_and_ids_are_told(sites: list[Site]) -> None:
     eu, us, _ = sites
-    eu.add_schema(
-        "only-value", {"type": "record", "name": "Pair", "fields": [{"name": it, "type": "long"} for it in "ab"]}
-    )
+    pair = {"type": "record", "name": "Pair", "fields": [{"name": it, "type": "long"} for it in "ab"]}
+    eu.add_schema("only-value", pair)
     eu.do("topics --create --topic only")
     us.link("plain", eu, SCHEMAS, "mirror.topics.include=orders")
     us.until_told("plain", "'orders' is this cluster's own topic")
     with pytest.raises(Refused, match="would be decoded wrongly"):
         us.mirror("plain", "--start", "--topics", "only")
     us.mirror("plain", "--delete")
+
+    # A link that copies no schemas compares them too, and goes on doing so.
+    us.link("bare", eu, "mirror.sync.interval.ms=100")
+    with pytest.raises(Refused, match="would be decoded wrongly"):
+        us.mirror("bare", "--start", "--topics", "only")
+    eu.do("topics --create --topic late")
+    us.mirror("bare", "--start", "--topics", "late")
+    assert eu.add_schema("late-value", pair) == 1
+    assert us.web_as("admin").call("GET", "/schemas/ids/1?subject=late-value").status == 404
+    us.until_told("bare", "'late' would be decoded wrongly")
+    eu.put("late", [b"x"])
+    us.set_link("--alter", "bare", {"mirror.accept.schema.conflicts": "true"})
+    assert us.messages("admin", "late", 1)
+
+
+def test_a_mirror_stores_nothing_in_clear_after_its_source_gets_a_key(sites: list[Site]) -> None:
+    eu, us, _ = sites
+    eu.do("topics --create --topic cards")
+    eu.put("cards", [b"before"])
+    # No round of the sync comes between the key and the record.
+    us.link("cards", eu, "mirror.sync.interval.ms=600000")
+    us.mirror("cards", "--start", "--topics", "cards")
+    assert us.messages("admin", "cards", 1)
+
+    eu.do("configs --alter --topic cards --add-config encryption.key=cards")
+    until("the source has the key", lambda: "encryption.key=cards" in eu.do("configs --describe --topic cards"))
+    eu.put("cards", [b"card-4111"])
+    us.until_told("cards", "would be stored in clear here")
+    us.do("configs --alter --topic cards --add-config encryption.key=cards")
+    assert us.messages("admin", "cards", 2)[1].value() == b"card-4111"
+    assert b"card-4111" not in stored_records(us.directory)
+
+    # The way back of a switch needs a key too.
+    eu.do("topics --create --topic coins")
+    us.mirror("cards", "--start", "--topics", "coins")
+    us.do("configs --alter --topic coins --add-config encryption.key=cards")
+    with pytest.raises(Refused, match="coins: they are encrypted only here"):
+        us.mirror("cards", "--switch", "--topics", "coins", "--source-config", str(eu.file_of("admin")))
 
 
 def test_pseudonyms_need_the_right_secret_and_a_standby_hides_as_much(sites: list[Site]) -> None:

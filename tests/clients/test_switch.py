@@ -148,7 +148,9 @@ def test_members_that_commit_nothing_find_a_new_coordinator_with_the_old_node_id
             return side.tool("consumer-groups --list --state").count("Stable") == 2
 
         until("both have joined", lambda: are_members(east))
-        assert (done := west.switch()).returncode == 0, done
+        refused = west.switch("--ignore-group", "classic")
+        assert refused.returncode == 1 and "obstacle: consumer: their members have partitions" in refused.stdout
+        assert (done := west.switch("--ignore-group", "classic", "--ignore-group", "consumer")).returncode == 0, done
         assert "classic, consumer: their members have partitions without a committed offset" in done.stdout
         until("both have joined the new cluster", lambda: are_members(west))
     with closing(Connection(east.node.port)) as connection:
@@ -461,8 +463,9 @@ def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
 
     # A paused mirror has no contact with its source, so the command itself must try to reach it.
     west.link.ask("--pause")
-    detached = run(*west.link.command("--stop", "--now", "--topics", "orders"))
-    assert detached.returncode == 0 and "--stop --now --fence --mirror there --topics orders" in detached.stderr
+    refused = run(*west.link.command("--stop", "--now", "--topics", "orders"))
+    assert refused.returncode == 1 and "the source still answers" in refused.stderr
+    west.link.stop("orders", "--now", "--no-fence")
     assert handovers() == {"orders": None, "payments": None} and east.write("orders", 1)
 
     east.node.kill()
@@ -474,7 +477,47 @@ def test_a_source_that_answers_is_fenced_only_on_request(sides: Sides) -> None:
     assert handovers()["orders"] is None
 
     west.link.stop("orders", "--now", "--fence")
-    until("the detached topic is fenced too", lambda: handovers()["orders"] == "fenced")
+    assert handovers()["orders"] == "fenced"
+
+
+def test_a_revocation_reaches_all_topics_that_are_still_mirrored(sides: Sides) -> None:
+    east, west = sides
+    east.create("payments", 1)
+    west.mirror("payments")
+    west.link.configure("--alter", {"mirror.acls.exclude": "pay"})
+
+    def read(user: str, topic: str) -> str:
+        return f"--allow-principal User:{user} --operation Read --topic '{topic}'"
+
+    def users(topic: str) -> set[str]:
+        return set(re.findall(r"User:(\w+)", west.tool(f"acls --list --topic {topic} --resource-pattern-type match")))
+
+    revoked = [GRANT, read("analyst", "payments"), read("wide", "*")]
+    for grant in [*revoked, read("denied", "payments"), read("local", "orders")]:
+        east.tool(f"acls --add {grant}")
+    until(
+        "the grants arrive",
+        lambda: users("orders") | users("payments") == {"app", "analyst", "wide", "denied", "local"},
+    )
+    west.link.stop("orders", "--now", "--no-fence")
+
+    west.tool(f"acls --remove --force {read('local', 'orders')}")
+    for grant in revoked:
+        east.tool(f"acls --remove --force {grant}")
+    east.tool("acls --add --deny-principal User:denied --operation Read --topic pay --resource-pattern-type prefixed")
+    until("nobody reads the mirror", lambda: not users("payments"))
+    west.await_rounds()
+    assert users("orders") == {"app", "wide"}
+
+
+def test_a_mirror_waits_if_it_cannot_take_a_mask_that_its_source_gets_later(sides: Sides) -> None:
+    east, west = sides
+    unguarded = Region(east.stage, "unguarded").format().start()
+    link = Link("open", east, unguarded).configure("--create", {"mirror.sync.interval.ms": 100})
+    link.start("orders")
+    east.tool("configs --alter --topic orders --add-config masked.tags=PII")
+    link.until("orders", "it waits", lambda found: "would not be masked here" in str(found))
+    until("the standby masks too", lambda: "masked.tags=PII" in west.tool("configs --describe --topic orders"))
 
 
 def test_offsets_go_both_ways_and_nothing_returns_from_its_copy(sides: Sides) -> None:

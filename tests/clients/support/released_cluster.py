@@ -212,7 +212,7 @@ def go_on(cluster: DataCluster) -> None:
     """Writes behind the old records and schemas, and reads all of them from other leaders."""
     new = {"schema": '"string"'}
     assert cluster.registries[1].ok("POST", "/subjects/added/versions", new)["id"] == len(SCHEMAS) + 1
-    cluster.tool("cluster-mirrors --stop --now --mirror east --topics mirrored")
+    cluster.tool("cluster-mirrors --stop --now --no-fence --mirror east --topics mirrored")
     topics = dict.fromkeys(["tiered", "diskless", "diskless-tiered", *MIRRORED], 1)
     before = set(records(cluster, topics, "read_committed"))
     producer = cluster.producer()
