@@ -6,13 +6,12 @@ use serde_json::json;
 
 use super::brokers::leading::{self, Handover};
 use super::brokers::report::Cost;
-use super::brokers::{interruptions, look, moving, stopping};
+use super::brokers::{interruptions, kept, look, moving, stopping};
 use super::command::{self, FAILED, Failure, counted};
 use super::rebalance::NO_TAKER;
 use super::units;
 use vltava_client::Cluster;
 use vltava_operations::health::ClusterState;
-use vltava_operations::undo::Survey;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
 use vltava_protocol::types::NodeId;
@@ -63,7 +62,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         layout.cordoned.insert(id);
     }
     if with_replicas && !undo && !parsed.has("accept-harm") {
-        check_nothing_is_kept(cluster, id).await?;
+        kept::check_not_needed(cluster, &layout, &[id].into()).await?;
     }
     // A dry run prints the planned steps, and judges the layout that they would produce.
     if parsed.has("dry-run") {
@@ -105,23 +104,6 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     await_new_leaders(cluster, &layout, id, undo).await?;
     let state = look::before_stop(cluster).await?;
     Ok(Verdict::new(&state, look::layout_of(&state), id, parsed, stuck).report(parsed, None))
-}
-
-/// Fails if the broker, which is to be removed, has the only copy of records that `vltava undo` could
-/// bring back. They stay on its disk when its replicas leave.
-async fn check_nothing_is_kept(cluster: &mut Cluster, id: NodeId) -> Result<(), Failure> {
-    // Brokers of Kafka keep nothing, and the moves report a missing permission or broker.
-    let Ok(survey) = Survey::take(cluster, None).await else { return Ok(()) };
-    let acts = survey.kept_only_by(id);
-    if acts.is_empty() {
-        return Ok(());
-    }
-    let listed = acts[..acts.len().min(LISTED_MAX)].join("\n  ");
-    Err(Failure::new(format!(
-        "only broker {id} keeps deleted records that `vltava undo` can bring back:\n  {listed}\n\
-         Undo what was a mistake, or wait until the undo window ends. With --accept-harm the broker \
-         is emptied now, and these records stay within reach only until you remove it"
-    )))
 }
 
 /// The layout after the steps of a real drain, and the number of replicas that could not leave.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::brokers::report::{self, Cost};
-use super::brokers::{interruptions, look, moving, throttles};
+use super::brokers::{interruptions, kept, look, moving, throttles};
 use super::command::{self, FAILED, Failure, counted, list};
 use super::units;
 use vltava_client::Cluster;
@@ -70,6 +70,9 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         Some(factor) => with_more_replicas(&layout, parsed.values("topic"), factor)?,
         None => {
             check(&layout, &goal)?;
+            if parsed.has("execute") && !parsed.has("accept-harm") {
+                kept::check_not_needed(cluster, &layout, &goal.off).await?;
+            }
             vltava_planner::plan(&layout, &goal)
         }
     };

@@ -58,8 +58,9 @@ def test_deleted_records_return_after_their_replicas_have_moved(nodes: Cluster) 
     topic.at(3).move([1])
     until("they have left", lambda: not list(nodes.directory.glob(f"2/*/{topic.name}-[13]")))
 
-    refused = tool("drain", "-b", nodes.address, "--replicas", "2")
-    assert refused.returncode == 1 and deletion in refused.stderr and "--accept-harm" in refused.stderr
+    for command in ["drain", "--replicas", "2"], ["rebalance", "--remove", "2", "--execute"]:
+        refused = tool(*command, "-b", nodes.address)
+        assert refused.returncode == 1 and deletion in refused.stderr and "--accept-harm" in refused.stderr
     accepted = tool("drain", "-b", nodes.address, "--replicas", "--accept-harm", "--dry-run", "2")
     assert "would move" in accepted.stdout, accepted.stderr
 

@@ -194,8 +194,8 @@ impl Lost {
 }
 
 impl Entry {
-    /// Whether `broker` has deleted records of this act that no other broker has.
-    pub(super) fn needs_broker(&self, broker: NodeId) -> bool {
+    /// Whether one of `brokers` has deleted records of this act that none of the others has.
+    pub(super) fn needs_one_of(&self, brokers: &BTreeSet<NodeId>) -> bool {
         let losses = match &self.kind {
             Kind::Topic(lost) | Kind::Records(lost) => std::slice::from_ref(lost),
             Kind::Limits(_, losses) => losses.as_slice(),
@@ -203,12 +203,12 @@ impl Entry {
         };
         losses.iter().flat_map(|lost| lost.copies.values()).any(|copies| {
             let has_too = |offsets: &Range<Offset>| {
-                let mut others = copies.iter().filter(|(id, _)| *id != broker);
+                let mut others = copies.iter().filter(|(id, _)| !brokers.contains(id));
                 others.any(|(_, other)| {
                     other.note.start <= offsets.start && offsets.end <= other.note.end
                 })
             };
-            let own = copies.iter().filter(|(id, _)| *id == broker);
+            let own = copies.iter().filter(|(id, _)| brokers.contains(id));
             own.map(|(_, copy)| copy.note.start..copy.note.end)
                 .any(|offsets| !offsets.is_empty() && !has_too(&offsets))
         })

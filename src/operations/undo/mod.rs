@@ -28,7 +28,7 @@ mod purge;
 mod restore;
 mod share_groups;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -225,10 +225,10 @@ impl Survey {
         notes
     }
 
-    /// Returns a line for each act that could no longer be undone in full without `broker`.
-    pub fn kept_only_by(&self, broker: NodeId) -> Vec<String> {
+    /// Returns a line for each act that could no longer be undone in full without `brokers`.
+    pub fn kept_only_by(&self, brokers: &BTreeSet<NodeId>) -> Vec<String> {
         let mut entries = self.entries();
-        entries.retain(|entry| entry.remark.is_none() && entry.needs_broker(broker));
+        entries.retain(|entry| entry.remark.is_none() && entry.needs_one_of(brokers));
         entries.iter().map(|entry| format!("{} {}", entry.id, entry.what)).collect()
     }
 

@@ -248,6 +248,12 @@ pub const REBALANCE: Program = Program::new(
         &[
             opt("--execute", "Carry out the plan, and wait until it has finished."),
             opt(
+                "--accept-harm",
+                "With --remove: continue even if only these brokers keep deleted records that \
+                 'vltava undo' can bring back. They are lost when you remove the brokers.",
+            )
+            .newer(),
+            opt(
                 "--throttle BYTES",
                 "Let each broker send and receive at most BYTES a second for the moves.",
             ),
