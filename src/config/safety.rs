@@ -13,7 +13,7 @@ use std::fmt;
 use crate::dynamic::Settings;
 use crate::keys::{self, Fallback, UpdateMode};
 use crate::server::Config;
-use crate::topic_rules::is_rule;
+use crate::topic_rules::{TopicRules, is_rule};
 use crate::value;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::NodeId;
@@ -105,6 +105,21 @@ pub fn has_own_rules(config: &Config, controller_file: &Settings) -> bool {
             && cluster_value(config, key).is_none()
             && controller_file.get(key) != Some(rule)
     })
+}
+
+/// Whether `rules` test a setting that topics inherit from this broker, and for which the controller may assume
+/// another value.
+pub fn has_own_defaults(config: &Config, rules: &TopicRules, controller_file: &Settings) -> bool {
+    let file = in_file(config);
+    let differs = |key: &str| {
+        if BROKER_SETTINGS.contains(&key) {
+            file.get(key) != controller_file.get(key)
+        } else {
+            config.originals().contains_key(key) && !is_controller_setting(key)
+        }
+    };
+    let mut defaults = rules.words().flat_map(keys::topic_synonyms);
+    defaults.any(|default| differs(default.name) && cluster_value(config, default.name).is_none())
 }
 
 /// The settings that a new cluster stores, because they are safer than those in force, and stand in the file of a role

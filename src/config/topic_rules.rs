@@ -296,6 +296,12 @@ impl TopicRules {
         })
     }
 
+    /// The words of all rules, among which are the names of the settings that they test.
+    pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
+        let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '.';
+        self.rules.iter().flat_map(move |rule| rule.text.split(is_separator))
+    }
+
     /// Whether topics inherit the same values under both.
     pub fn inherits_like(&self, other: &Self) -> bool {
         self.inherited == other.inherited

@@ -183,6 +183,7 @@ def test_a_rule_of_the_file_holds_until_a_blank_one_replaces_it(own_node_with: C
 def test_neither_apply_nor_a_broker_without_a_controller_judges_by_the_brokers_default(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path, {9: "controller", 1: "broker"}, {})
     nodes.servers[9].settings["num.partitions"] = 2
+    nodes.servers[1].settings["log.retention.hours"] = -1
     with ExitStack() as running:
         running.callback(nodes.end)
         nodes.format().start()
@@ -192,6 +193,11 @@ def test_neither_apply_nor_a_broker_without_a_controller_judges_by_the_brokers_d
             file.write_text(f"rules: {{wide: {rule}}}\ntopics: {{orders: {{}}}}")
             done = site.run("apply", str(file))
             assert done.returncode == code, done
+
+        # A retention is different: the broker's file decides it, which the controller does not see.
+        site.for_all("--alter", "--add-config", "topic.rule.short=[retention.ms <= 604800000]").check_returncode()
+        until("the broker's retention counts", lambda: site.create("long", 2, 1, validate_only=True) == "short")
+        assert site.create("brief", 2, 1, retention_ms="1000") == ""
 
         nodes.servers[9].kill()
         with pytest.raises(KafkaException, match="TIMED_OUT"):

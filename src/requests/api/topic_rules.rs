@@ -1,5 +1,5 @@
 //! Applies the rules for topics before a request is forwarded to a controller that does not know them: one of Kafka,
-//! or one whose file lacks a rule of this broker's file.
+//! or one whose file lacks a rule of this broker's file, or a default that a rule tests.
 //!
 //! The checks are the controller's own, on this broker's metadata and file. Any other controller is left to make them
 //! itself: it has the latest state. While no controller answers, a broker never reports a violation,
@@ -40,13 +40,15 @@ impl LocalRules {
     async fn find(context: &Context) -> Option<Self> {
         let image = context.image();
         let config = current_config(context, &image);
-        TopicRules::from_config(&config)?;
+        let rules = TopicRules::from_config(&config)?;
 
         let runs_vltava = context.controller.runs_vltava().await;
         // A request waits for the next active controller, which is one of the registered ones.
         let knows_rules = runs_vltava.unwrap_or_else(|| all_controllers_run_vltava(&image));
-        let lacks_some = topic_defaults::controller_file(context)
-            .is_some_and(|file| safety::has_own_rules(&config, &file));
+        let lacks_some = topic_defaults::controller_file(context).is_some_and(|file| {
+            safety::has_own_rules(&config, &file)
+                || safety::has_own_defaults(&config, &rules, &file)
+        });
         if knows_rules && !lacks_some {
             return None;
         }
