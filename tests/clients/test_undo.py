@@ -324,6 +324,21 @@ def test_a_purge_leaves_no_byte_on_any_node_and_is_not_proved_while_one_is_down(
         assert living.read() == [b"stays", value(0)]
 
 
+def test_a_purge_empties_the_journal(nodes: Cluster) -> None:
+    topic = nodes.create([1], settings={"retention.ms": -1, "flush.messages": 1})
+    producer = nodes.producer()
+
+    def is_journaled() -> bool:
+        producer.produce(topic.name, b"journaled secret")
+        assert producer.flush(60) == 0
+        return any(file.parent.name == "journal" for file in files_with(nodes, b"journaled secret"))
+
+    until("the journal has the record", is_journaled)
+    delete(topic)
+    undo(nodes, "--purge", "--topic", topic.name, "--execute")
+    assert not files_with(nodes, b"journaled secret")
+
+
 def test_a_purge_is_not_proved_while_the_object_store_may_have_records(tmp_path: Path) -> None:
     settings = {"undo.window.ms": 0, "remote.log.storage.system.enable": "true"}
     with new_store() as store, running(tmp_path, 1, **store.properties(), **settings) as nodes:

@@ -51,10 +51,11 @@ def status(nodes: Brokers) -> str:
 
 
 def test_deleted_records_return_after_their_replicas_have_moved(nodes: Cluster) -> None:
-    topic = shortened(nodes, [1], [2], [2], [2, 1])
+    topic = shortened(nodes, [1], [2], [2], [2])
     deletion = act(nodes, topic.name, "16 records deleted")
     topic.at(1).move([1])
     change_disk(nodes, 2, topic.name, 2)
+    topic.at(3).move([2, 1])
     topic.at(3).move([1])
     until("they have left", lambda: not list(nodes.directory.glob(f"2/*/{topic.name}-[13]")))
 
