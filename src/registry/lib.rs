@@ -35,6 +35,7 @@ mod compatibility;
 mod content;
 mod contract;
 mod fault;
+mod fields;
 mod flaws;
 mod json;
 mod masker;
@@ -57,6 +58,7 @@ mod tests;
 mod validator;
 mod values;
 
+pub use fields::MaskedFields;
 pub use masker::{Details, Masked, MaskedTopic, Masker};
 pub use masks::{Masks, Unusable};
 pub use misreading::Misread;

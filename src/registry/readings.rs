@@ -98,6 +98,22 @@ impl<'a> Side<'a> {
         }
     }
 
+    /// The subjects that the topic's keys or values may have.
+    pub(super) fn subjects(&self) -> BTreeSet<String> {
+        let state = self.state;
+        let own_subject = self.own_subject();
+        let prefix = self.prefix();
+        state
+            .subject_and_alias_names()
+            .filter(|name| names::context_of(name) == names::DEFAULT)
+            .filter(|name| match &prefix {
+                Some(prefix) => names_record(name, prefix),
+                None => *name == own_subject,
+            })
+            .map(|name| state.unaliased(name.to_owned()))
+            .collect()
+    }
+
     /// The versions that have the id or the guid of `frame`, in any subject and context.
     pub(super) fn holders(&self, frame: &Frame<'_>) -> &'a [Arc<Version>] {
         match frame.id {

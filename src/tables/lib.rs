@@ -11,7 +11,7 @@
 //! finds a topic's table. A *turn* is a writer's work for one commit. A writer keeps no records
 //! between two turns, so a few buffers serve any number of tables. Between its turns it carries out
 //! `orders`, such as an `erasure`. `idle` looks after the tables that have no writer,
-//! `refill` empties one whose rows lack a mask,
+//! `refill` empties one whose rows lack a mask (see also `shown`),
 //! `succession` keeps the properties of a dropped one, and `last_values` lets a capture read a table's keys.
 //!
 //! # Invariants
@@ -50,6 +50,7 @@ mod refill;
 mod retention;
 mod rows;
 mod schemas;
+mod shown;
 mod stored;
 mod succession;
 mod table;

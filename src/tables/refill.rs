@@ -10,6 +10,7 @@ use crate::erasure::ERASED_AT;
 use crate::mark::{Kind, Mark};
 use crate::retention::{DAYS, GC_ENABLED};
 use crate::rows::key_form::KEY_FORM;
+use crate::shown::SHOWN;
 use crate::table::Table;
 use crate::truncation::TRUNCATION;
 
@@ -51,7 +52,7 @@ impl<E: Entries> Table<'_, E> {
             change.manifests.push(manifest.manifest_path);
         }
         change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
-        for name in [TRUNCATION, KEY_FORM] {
+        for name in [TRUNCATION, KEY_FORM, SHOWN] {
             if self.metadata.properties.contains_key(name) {
                 change.properties.insert(name.to_owned(), String::new());
             }

@@ -27,6 +27,7 @@ use crate::retention::{DAYS, GC_ENABLED};
 use crate::rows::key_form::KEY_FORM;
 use crate::rows::{Rows, Stop};
 use crate::schemas::Registry;
+use crate::shown::Mask;
 use crate::table::{DAY_MS, Table};
 use crate::truncation::TRUNCATION;
 use crate::{Result, naming};
@@ -64,6 +65,8 @@ struct Writer {
     name: String,
     /// The mark of the table as it was last read, and the time of its next expiry.
     last_seen: Option<(Mark, Option<Millis>)>,
+    /// The mask with which the table's rows were last compared.
+    mask: Option<Mask>,
     /// A file whose commit has failed, with the layout on which it was begun.
     pending: Option<(Change, Layout)>,
     /// Whether merging and expiry have not run yet, or did not run to their end the last time.
@@ -212,7 +215,9 @@ impl Writer {
         // request to the store. Forget it if the mode has changed, so that the check below is made.
         self.last_seen.take_if(|(mark, _)| !matches_mode(mark));
         let masked = masked_tags(&image, &topic.name);
-        self.last_seen.take_if(|(mark, _)| mark.unmasked_tag(&masked).is_some());
+        let mask = Mask::of(context, &image, &topic.name).await?;
+        self.last_seen
+            .take_if(|(mark, _)| mark.unmasked_tag(&masked).is_some() || mask != self.mask);
 
         let mut upkeep_outcome = Ok(());
         if !self.has_nothing_to_do(context, &reader) {
@@ -231,9 +236,10 @@ impl Writer {
             if table.entry.topic_id != topic.id {
                 return Err("the table has passed to another topic".into());
             }
-            if table.mark.unmasked_tag(&masked).is_some() {
-                self.empty_if_harmless(context, &mut table, &reader).await?;
+            if let Some(mask) = &mask {
+                self.follow_mask(context, &mut table, &reader, mask).await?;
             }
+            self.mask = mask;
             self.update_report(context, &table, &reader);
 
             if let Err(failure) = self.append(shared, &mut table, &mut reader, &image, topic).await
@@ -258,20 +264,29 @@ impl Writer {
         reader.failure.map_or(upkeep_outcome, |why| Err(why.into()))
     }
 
-    /// Empties a table with rows that lack a mask, if its topic can fill it again.
-    async fn empty_if_harmless(
+    /// Empties a table with rows that lack a part of its `mask`, if its topic can fill it again.
+    async fn follow_mask(
         &mut self,
         context: &Context,
         table: &mut Open<'_>,
         reader: &Reader<'_>,
+        mask: &Mask,
     ) -> Result<()> {
+        table.compare_with(mask, moment(context)).await?;
+
+        let tags = masked_tags(&context.image(), &table.entry.topic);
         let is_compacted = log_config(context, &table.entry.topic).compact;
-        if table.can_be_refilled(is_compacted) && reader.has_all_records().await {
+        if table.mark.unmasked_tag(&tags).is_some()
+            && table.can_be_refilled(is_compacted)
+            && reader.has_all_records().await
+        {
             // If this fails after its commit, the next upkeep deletes the files.
             self.is_upkeep_due = true;
             table.empty(moment(context)).await?;
         }
-        Ok(())
+
+        let has_new_records = reader.lag(&table.mark) > 0;
+        table.note_shown(mask, has_new_records, moment(context)).await
     }
 
     /// Whether there is nothing to do. An idle table costs no request to the store or the catalog.

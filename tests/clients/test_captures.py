@@ -277,7 +277,7 @@ def test_a_column_that_is_renamed_before_the_capture_sees_it_stops_the_capture(c
     resuming.wait()
 
 
-def test_a_copy_gets_the_large_values_that_an_update_leaves_out(capture: Capture) -> None:
+def test_a_copy_gets_large_values_and_loses_those_that_are_excluded_later(capture: Capture) -> None:
     database = capture.database
     database.sql("ALTER TABLE orders ALTER item SET STORAGE EXTERNAL", "UPDATE orders SET item = repeat(item, 2000)")
     capture.create("--iceberg")
@@ -290,6 +290,10 @@ def test_a_copy_gets_the_large_values_that_an_update_leaves_out(capture: Capture
     capture.until_lake_equal()
     assert [operation for operation, _ in capture.operations()].count("r") == 2
     assert not capture.conditions() and "may differ" not in capture.tool("tables", code=None)
+
+    capture.command("--alter", "--set", "column.exclude.list=public.orders.item")
+    query = f"SELECT id, item FROM lake.kafka.{capture.name}_public_orders"
+    until("the table has lost the values", lambda: capture.node.readers.sql(query) == [{"id": 3, "item": None}])
 
 
 def test_rows_of_which_the_publication_sends_nothing_are_reported(capture: Capture) -> None:

@@ -122,6 +122,11 @@ def test_a_masked_field_reaches_a_table_only_with_the_permission(site: Lake) -> 
     files = list((site.directory / "lake").rglob("*.parquet"))
     assert files and all(SECRET[:-1] not in str(pq.read_table(file).to_pylist()) for file in files)
 
+    fields = [field | {"confluent:tags": ["PII"]} for field in PERSON["fields"]]
+    site.add_schema("customers-value", PERSON | {"fields": fields})
+    until("the first files are gone", lambda: not any(file.exists() for file in files))
+    assert [row["name"] for row in site.readers().until_rows("customers", 3)] == [""] * 3
+
     # Now only the table has the first record.
     site.set("customers", "iceberg.unmasked.tags=PII", "ann")
     site.put("customers", [person(schema_id, 3)])

@@ -21,6 +21,7 @@ const ELSEWHERE: [&str; 6] = [
     "capture-table",
     "iceberg-expired",
     "iceberg-progress",
+    "iceberg-shown",
     "iceberg-truncation",
     "quorum-history",
 ];

@@ -19,7 +19,6 @@ use crate::masker::MaskedTopic;
 use crate::masks::{Family, Masks, Unusable};
 use crate::parsing::parse_stored;
 use crate::readings::{Origin, Progress, Side};
-use crate::relatives::names_record;
 use crate::scope::Scope;
 use crate::validator::Strategy;
 use crate::{flaws, names};
@@ -131,22 +130,6 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
     Ok(())
 }
 
-/// The subjects that the topic's keys or values may have.
-fn subjects(side: &Side<'_>) -> BTreeSet<String> {
-    let state = side.state;
-    let own_subject = side.own_subject();
-    let prefix = side.prefix();
-    state
-        .subject_and_alias_names()
-        .filter(|name| names::context_of(name) == names::DEFAULT)
-        .filter(|name| match &prefix {
-            Some(prefix) => names_record(name, prefix),
-            None => *name == own_subject,
-        })
-        .map(|name| state.unaliased(name.to_owned()))
-        .collect()
-}
-
 impl Report {
     /// Builds the report for the topic `name` in the state of `scope`, from the subjects that
     /// `is_wanted` accepts. `masks` has the tags that the topic masks, and its subject name
@@ -181,7 +164,7 @@ impl Report {
             // Examine all versions of the subjects for the topic's values, and then for its keys.
             for is_key in [false, true] {
                 let side = Side { masks: &Masks::default(), state, topic, is_key, origin: None };
-                for subject in subjects(&side).into_iter().filter(|subject| is_wanted(subject)) {
+                for subject in side.subjects().into_iter().filter(|subject| is_wanted(subject)) {
                     // Each subject gets an empty cache of plans, and starts without a previous
                     // version.
                     let side = Side { masks: &Masks::default(), ..side };
