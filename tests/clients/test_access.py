@@ -186,13 +186,14 @@ def test_the_console_takes_tokens_until_they_expire(tmp_path: Path) -> None:
         assert console.ask("login", token="wrong").status == 401
         console.log_in(token=token("admin", 3600))
         assert (console.ask("session").body["user"], console.ask("topics").status) == ("User:admin", 200)
+        admin = Web(node.registry_port)
+        admin.login = {"Authorization": f"Bearer {token('admin', 3600)}"}
+        admin.create("empty")
         console.log_in(token=token("admin", 5))
         with closing(Connection(node.port)) as connection:
             connection.ask("SaslHandshake", 1, {"mechanism": "OAUTHBEARER"})
             connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"n,,\1auth=Bearer {token('admin', 5)}\1\1".encode()})
             empty = {"topic": "empty", "partitions": [{"partition": 0, "partition_max_bytes": 1}]}
-            created = {"name": "empty", "num_partitions": 1, "replication_factor": 1}
-            connection.ask("CreateTopics", 4, {"topics": [created], "timeout_ms": 60_000})
             # The wait ends with the token, long before the time limit of the socket.
             connection.ask("Fetch", 12, {"max_wait_ms": 600_000, "min_bytes": 1, "topics": [empty]})
         until("the session has ended with its token", lambda: console.ask("topics").status == 401)

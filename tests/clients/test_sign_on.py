@@ -37,7 +37,7 @@ def node_of(directory: Path, provider: Provider, more: dict[str, Any]) -> Access
         "console.oidc.client.secret": SECRET,
         "console.oidc.redirect.url": f"http://127.0.0.1:{port}/",
         "console.oidc.refresh.interval.ms": 100,
-        "login.shared.users": "admin,alice",
+        "login.shared.users": "admin,alice,bob",
     }
     node = AccessNode(directory, "PLAIN,OAUTHBEARER", **settings | more)
     node.ports[2] = node.console_port = port
@@ -168,7 +168,7 @@ def test_a_code_works_once_and_only_for_its_own_attempt(console: Console, provid
         ("id_header", {"alg": "RS384"}, "signature of the JWT is wrong"),
         ("id_header", {"kid": "other"}, "none of the provider's keys"),
         ("access_claims", {"aud": "other"}, "The broker has refused"),
-        ("access_claims", {"sub": "bob"}, "login.shared.users"),
+        ("access_claims", {"sub": "ANONYMOUS"}, "login.shared.users"),
     ],
 )
 def test_wrong_tokens_let_nobody_in(
