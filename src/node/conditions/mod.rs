@@ -69,6 +69,8 @@ async fn run(parts: Arc<NodeParts>) {
         quorum::watch(&parts),
         groups::watch(&parts),
         walk::watch(&parts),
+        // `walk` sees the dead letters that wait only in share partitions that were opened.
+        parts.context.share_partitions.resume_dead_letters(),
         tenants::watch(&parts),
         threads::watch(&parts)
     );

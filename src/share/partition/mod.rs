@@ -5,6 +5,7 @@
 //!
 //! 1. [`handle`] is a share partition as the handlers of requests see it, and [`registry`] finds it.
 //! 2. `timing`, `writes` and `dead_lettering` are its tasks, and `line` has the requests that wait for records.
+//!    `resuming` opens it for a group without members, whose dead letters may be unwritten.
 //! 3. `machine` has the state and its changes, `acquiring` and `acknowledging` the requests of members. `runs` keeps
 //!    record states as offset ranges. `rule` holds records back.
 //! 4. `selection` has the group settings that go beyond Kafka, `choice` decides by them, and `selecting` acquires.
@@ -32,6 +33,7 @@ mod machine;
 mod opening;
 pub mod registry;
 mod request;
+mod resuming;
 mod rule;
 mod runs;
 mod selecting;

@@ -92,7 +92,7 @@ impl RegistryEntries {
 /// The share partitions whose topic partitions this broker leads. Cheap to clone.
 #[derive(Clone)]
 pub struct SharePartitions {
-    node: Arc<Dependencies>,
+    pub(super) node: Arc<Dependencies>,
     entries: Arc<RwLock<RegistryEntries>>,
 }
 
@@ -126,6 +126,28 @@ impl SharePartitions {
             cell.get_or_init(open).await.clone()
         });
         opening.await.unwrap_or(Err(ErrorCode::UnknownServerError))
+    }
+
+    /// Opens a share partition only for its unfinished work, unless a member has opened it.
+    pub(super) async fn open_without_member(
+        &self,
+        group: &str,
+        id: TopicIdPartition,
+    ) -> Result<(), ErrorCode> {
+        if self.opened(group, id).is_some() {
+            return Ok(());
+        }
+        self.open(group, id).await?;
+
+        // The offsets of a group without members can be reset, so its next member must have the
+        // state checked.
+        let mut registry = self.entries.write();
+        if let Some(entry) =
+            registry.entries.get_mut(group).and_then(|entries| entries.get_mut(&id))
+        {
+            entry.retire();
+        }
+        Ok(())
     }
 
     /// The share partition, if it is open and delivers records.

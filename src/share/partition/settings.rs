@@ -139,7 +139,7 @@ impl LiveSettings {
 }
 
 /// Whether the cluster has dead-letter queues, and the group names one.
-fn has_queue(image: &Image, overrides: Option<&Arc<ConfigMap>>) -> bool {
+pub(super) fn has_queue(image: &Image, overrides: Option<&Arc<ConfigMap>>) -> bool {
     let topic = overrides.and_then(|overrides| overrides.get(DEAD_LETTER_TOPIC));
     topic.is_some_and(|topic| !topic.trim().is_empty())
         && image.features.level(SHARE_VERSION) >= WITH_DEAD_LETTERS
