@@ -222,7 +222,8 @@ def test_the_command_and_the_console_list_the_masked_fields(site: MaskedSite, tm
 
 
 def test_only_an_acl_of_tags_gives_the_right(site: MaskedSite) -> None:
-    site.put("rights", people(site.masked("rights", settings={"masked.tags": "PII,PCI"}), 1))
+    records = people(site.masked("rights", settings={"masked.tags": "PII,PCI"}), 1)
+    site.put("rights", records)
 
     def sees() -> bool:
         return SECRET.encode() in site.batches_as("bob", "rights", 1)
@@ -237,8 +238,15 @@ def test_only_an_acl_of_tags_gives_the_right(site: MaskedSite) -> None:
         site.run("why", "acl", "User:bob", "Read", "tag:PII/rights")
     change("--add", "--topic=/tags/PII/rights")
     until("the right counts", sees)
-    change("--remove", "--topic=/tags/PII/rights")
-    until("the right is gone", lambda: not sees())
+    with closing(site.connect_as("bob")) as waiting:
+        partitions = [{"partition": 0, "fetch_offset": 1, "partition_max_bytes": 1 << 20}]
+        topics = [{"topic": "rights", "partitions": partitions}]
+        waiting.send("Fetch", 12, {"min_bytes": 1, "max_wait_ms": 600_000, "topics": topics})
+        change("--remove", "--topic=/tags/PII/rights")
+        until("the right is gone", lambda: not sees())
+        site.put("rights", records)
+        received = waiting.receive("Fetch", 12)["responses"][0]["partitions"][0]["records"]
+        assert received and SECRET.encode() not in received
 
 
 @pytest.mark.parametrize("broker", [1, 2], ids=["local", "forwarded"])
