@@ -9,6 +9,7 @@ def write_letter(
     """Writes a letter for the record at `origin`, such as `jobs-0@7`. `copy` is the letter's copy of the value."""
     place, offset = origin.split("@")
     topic, partition = place.rsplit("-", 1)
-    facts = {"topic": topic, "partition": partition, "offset": offset, "group": "workers", "message": "Offset rejected."}
-    headers = [(f"__dlq.errors.{name}", text.encode()) for name, text in (facts | more).items()]
+    facts = {"topic": topic, "partition": partition, "offset": offset, "group": "workers"}
+    facts |= {"message": "Offset rejected.", **more}
+    headers = [(f"__dlq.errors.{name}", text.encode()) for name, text in facts.items()]
     producer.produce(queue, copy, key, headers=headers)
