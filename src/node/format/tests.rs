@@ -34,7 +34,7 @@ fn a_static_quorum_is_formatted() {
     let mut request = Request::new(&fixed(), ID, 5);
     request.scram = vec!["SCRAM-SHA-512=[name=alice,password=secret,iterations=8192]".into()];
     let out = run(&request, &files).unwrap();
-    assert!(out.contains("name='alice', mechanism=2, salt=["), "{out}");
+    assert!(out.contains("name='alice', mechanism=2, iterations=8192)"), "{out}");
     assert!(
         out.contains("Formatting metadata directory /d/a with metadata.version 4.4-IV2.\n"),
         "{out}"
