@@ -15,7 +15,7 @@ use vltava_protocol::wire::stored::metadata::{MetadataRecord, TopicRecord};
 use vltava_testing::json::{check_json, json_samples};
 
 /// The types that are private to another crate, which checks them itself.
-const ELSEWHERE: [&str; 6] = [
+const ELSEWHERE: [&str; 8] = [
     "capture-hidden",
     "capture-position",
     "capture-table",
