@@ -1,0 +1,1 @@
+"""The random life of a real cluster. docs/contribute/life.md describes it."""
