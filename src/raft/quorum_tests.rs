@@ -194,6 +194,7 @@ fn a_voter_with_a_new_disk_withholds_its_vote_until_it_has_caught_up() {
         alone.add_with(emptied, files.clone(), vec![endpoint]);
         let mark = Path::new("/data/__cluster_metadata-0/quorum-incomplete");
         let new = alone.members.remove(&emptied).expect("a member");
+        until(|| files.len(mark).is_ok() && new.quorum.actor().is_up()).await;
         let request = ElectionRequest::Vote {
             candidate: key(others[1]),
             epoch,
@@ -203,7 +204,6 @@ fn a_voter_with_a_new_disk_withholds_its_vote_until_it_has_caught_up() {
         };
         let answer = new.quorum.elect(request).await;
         assert_eq!((answer.code, answer.granted), (None, false));
-        assert!(files.len(mark).is_ok());
 
         stop(&new.top, new.end).await;
         voters.add(emptied, files.clone());

@@ -76,7 +76,10 @@ impl Machine {
                 // A new leader's high watermark may be too low, but all that was committed earlier
                 // lies before its own epoch.
                 let has_earlier_epochs = shape.last_epoch() == self.epoch();
-                let has_committed = leader.goal.is_none_or(|goal| shape.end >= goal);
+                // The leader counts the old disk's records until a fetch matches its log. Only the
+                // answer to such a fetch sets `high_watermark`, and `goal` shows that there is one.
+                let has_committed = leader.goal.is_none()
+                    || leader.high_watermark.is_some_and(|committed| shape.end >= committed);
                 leader.is_live && has_earlier_epochs && has_committed && shape.synced == shape.end
             }),
         };

@@ -38,6 +38,8 @@ pub(super) struct Node {
     pub(super) is_incomplete: bool,
     /// The node does not start before this time, because its disk is being replaced.
     pub(super) down_until: Millis,
+    /// The log of a fixed voter's lost disk. A leader may still count its acknowledgements.
+    pub(super) lost_log: Vec<Entry>,
     pub(super) log: Vec<Entry>,
     /// The log start offset: earlier records were deleted, and are in a snapshot.
     pub(super) start: Offset,
@@ -197,9 +199,10 @@ impl Checker {
         // records.
         let has_records = |voter: &ReplicaKey| {
             let other = &nodes[&voter.id];
-            *voter == key(voter.id, other.directory)
-                && other.synced >= end
-                && other.log[known..to_index(end)] == node.log[known..to_index(end)]
+            let new = known..to_index(end);
+            let has_synced = other.synced >= end && other.log[new.clone()] == node.log[new.clone()];
+            let had_them = other.lost_log.get(new.clone()) == Some(&node.log[new]);
+            *voter == key(voter.id, other.directory) && (has_synced || had_them)
         };
         let voters = machine.voters();
         let holders = voters.iter().filter(|voter| has_records(&voter.key)).count();

@@ -77,7 +77,8 @@ impl World {
         let node = self.nodes.get_mut(&id).expect("a node");
         // The counters stay, so that the node ignores syncs and responses from before the loss.
         let Node { truncations, fetch_id, .. } = *node;
-        *node = Node { truncations, fetch_id, down_until, ..Node::default() };
+        let lost_log = std::mem::take(&mut node.log);
+        *node = Node { truncations, fetch_id, down_until, lost_log, ..Node::default() };
         self.at_time(down_until, Happening::Restart(id));
     }
 
