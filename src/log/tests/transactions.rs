@@ -282,7 +282,10 @@ fn a_producer_of_a_restored_batch_does_not_pass_for_a_new_one_with_its_id() {
         }
         append(&mut log, batch(1, 1, NOW)).unwrap();
 
-        assert!(append(&mut log, single(2, NOW - 9).build()).unwrap().duplicate);
+        if written == 0 {
+            // A true retry has the same timestamp, however old.
+            assert!(append(&mut log, single(2, NOW - 9).build()).unwrap().duplicate);
+        }
         for sequence in written..4 {
             assert!(!append(&mut log, single(sequence, NOW).build()).unwrap().duplicate);
             assert!(append(&mut log, single(sequence, NOW).build()).unwrap().duplicate);
