@@ -313,6 +313,10 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
     assert bob.code("DELETE", "/subjects/guarded-value?permanent=true") == 40301
     assert bob.code("PUT", "/mode/guarded-value", {"mode": "IMPORT"}) == 40301
     ann.ok("DELETE", "/subjects/guarded-value?permanent=true")
+    # Their permission for all topics does not let them change this one.
+    both = "--allow-principal=User:ann", "--allow-principal=User:bob"
+    site.run("acls", "--add", *both, "--operation=All", "--topic=_schemas")
+    until("the leader has the ACLs", lambda: site.run("acls", "--list", "--topic=_schemas").count("principal=") == 2)
     for user, expected in (("bob", DENIED), ("ann", None)):
         errors: list[KafkaError | None] = []
         producer = site.producer(**site.login(user))
