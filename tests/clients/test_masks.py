@@ -313,7 +313,11 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
     assert bob.code("DELETE", "/subjects/guarded-value?permanent=true") == 40301
     assert bob.code("PUT", "/mode/guarded-value", {"mode": "IMPORT"}) == 40301
     ann.ok("DELETE", "/subjects/guarded-value?permanent=true")
-    # Their permission for all topics does not let them change this one.
+    # Their permission for all topics does not let them change this one, over HTTP either.
+    forged = {"key": {"type": "JSON", "data": {"keytype": "NOOP", "magic": 0}}}
+    cluster_id = ann.ok("GET", "/v3/clusters")["data"][0]["cluster_id"]
+    answer = ann.ok("POST", f"/v3/clusters/{cluster_id}/topics/_schemas/records", forged)
+    assert answer["error_code"] == 40301, answer
     both = "--allow-principal=User:ann", "--allow-principal=User:bob"
     site.run("acls", "--add", *both, "--operation=All", "--topic=_schemas")
     until("the leader has the ACLs", lambda: site.run("acls", "--list", "--topic=_schemas").count("principal=") == 2)
