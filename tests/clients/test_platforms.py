@@ -155,7 +155,7 @@ def test_a_mirror_stores_nothing_in_clear_after_its_source_gets_a_key(sites: lis
     us.mirror("cards", "--start", "--topics", "coins")
     us.do("configs --alter --topic coins --add-config encryption.key=cards")
     with pytest.raises(Refused, match="coins: they are encrypted only here"):
-        us.mirror("cards", "--switch", "--topics", "coins", "--source-config", str(eu.file_of("admin")))
+        us.mirror("cards", "--switch", "--topics", "coins")
 
 
 def test_pseudonyms_need_the_right_secret_and_a_standby_hides_as_much(sites: list[Site]) -> None:
