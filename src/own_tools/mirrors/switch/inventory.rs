@@ -38,7 +38,8 @@ const ITEMS: &[Item] = &[
         what: "Settings of topics",
         fate: "Those that [a link copies](mirror-sync.md#topics-and-their-settings) are carried \
                over. Each other setting that clients feel is a difference if it differs, and a \
-               missing part of a mask is an obstacle.",
+               missing part of a mask is an obstacle. So is a key in only one cluster, unless the \
+               other has `encryption.key=none`.",
         stored_as: "Config TOPIC vltava.topic: sync:settings sync:topics",
         changed_by: "AlterConfigs IncrementalAlterConfigs",
     },
@@ -52,7 +53,7 @@ const ITEMS: &[Item] = &[
     Item {
         what: "Members and assignments of groups",
         fate: "They stay, and the members join again. A group whose members have not committed for \
-               all their partitions is a difference.",
+               all their partitions is an obstacle.",
         stored_as: "GroupMetadata ConsumerGroupMetadata ConsumerGroupPartitionMetadata \
                     ConsumerGroupMemberMetadata ConsumerGroupTargetAssignmentMetadata \
                     ConsumerGroupTargetAssignmentMember ConsumerGroupCurrentMemberAssignment \
