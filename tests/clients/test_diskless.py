@@ -97,7 +97,7 @@ def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_
             until("its objects are reported", lambda: "the shared objects of broker 2" in nodes.log(1))
             assert nodes.ask("UnregisterBroker", 0, {"broker_id": 2})["error_code"] == 0
             asked = len(store.requests)
-            until("three rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 3)
+            until("three rounds have passed", lambda: store.reports_since(asked) > 3)
             assert topic.read() == values(0, 3)
             topic.alter({"retention.ms": 1})
             until("the shared objects are deleted", lambda: not shared(store))

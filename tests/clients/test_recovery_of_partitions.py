@@ -126,7 +126,7 @@ def test_shared_objects_stay_while_their_references_are_set_aside(tmp_path: Path
         site.tool("configs --alter --topic orders --add-config retention.ms=1")
         until("the logs are empty", lambda: not any((site.data(one) / FIRST).exists() for one in site.brokers))
         asked = len(store.requests)
-        until("some rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 10)
+        until("some rounds have passed", lambda: store.reports_since(asked) > 10)
         assert max(written) in shared()
         site.follow(recipes()["Records are set aside"][1], [1])
         until("the objects are deleted", lambda: not shared())

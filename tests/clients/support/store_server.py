@@ -79,6 +79,10 @@ class StoreServer:
         """The variables by which a tool finds this store."""
         raise NotImplementedError
 
+    def reports_since(self, asked: int) -> int:
+        """How many reports on shared objects were written after the first `asked` requests."""
+        return sum(method == "PUT" and "/reports/" in key for method, key in self.requests[asked:])
+
     def write(self, key: str, content: bytes) -> None:
         self.objects[key], self.modified[key] = content, time.time()
 
