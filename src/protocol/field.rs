@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use regex::{Regex, RegexBuilder};
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// The longest path, and the longest value.
@@ -12,11 +11,9 @@ const TEXT_BYTES_MAX: usize = 1_000;
 const DEPTH_MAX: usize = 16;
 
 /// Whether a search tells upper case from lower case.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
     /// The letters must be the same.
-    #[default]
     Exact,
     /// A letter matches in both cases.
     Ignored,

@@ -86,7 +86,7 @@ def test_a_search_by_field_finds_each_match_once(node: AccessNode) -> None:
     assert producer.flush(60) == 0
     rare = [place for place in places if place[1] % 7 == 0]
     for start in ("oldest", "newest"):
-        assert found(admin, start, field="kind", find="RARE", case="ignored") == (rare, set())
+        assert found(admin, start, field="kind", find="RARE", ignoreCase=True) == (rare, set())
     assert found(admin, "oldest", field="kind", find="RARE") == ([], set())
     assert found(admin, "newest", field="n", find="59", within="key") == ([(0, 59), (1, 59)], set())
 

@@ -250,8 +250,19 @@ fn every_type_goes_to_avros_json_and_back() {
 #[test]
 fn a_logical_type_must_keep_the_meaning_of_stored_values() {
     let logical = |kind: &str, name: &str| json!({"type": kind, "logicalType": name});
-    let decimal = |precision: u32, scale: u32| json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale});
-    let fixed = |scale: u32| json!({"type": "fixed", "name": "F", "size": 8, "logicalType": "decimal", "precision": 9, "scale": scale});
+    let decimal = |precision: u32, scale: u32| {
+        let mut decimal = logical("bytes", "decimal");
+        decimal["precision"] = json!(precision);
+        decimal["scale"] = json!(scale);
+        decimal
+    };
+    let fixed = |scale: u32| {
+        let mut fixed = decimal(9, scale);
+        fixed["type"] = json!("fixed");
+        fixed["name"] = json!("F");
+        fixed["size"] = json!(8);
+        fixed
+    };
     let millis = || logical("long", "timestamp-millis");
     let micros = || logical("long", "timestamp-micros");
     for (reader, writer, is_compatible) in [

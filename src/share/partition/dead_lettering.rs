@@ -41,7 +41,7 @@ impl SharePartition {
     }
 
     /// The reason why dead letters cannot be written, if they have waited for some seconds.
-    pub fn obstacle_to_letters(&self) -> Option<String> {
+    pub(super) fn obstacle_to_letters(&self) -> Option<String> {
         let state = self.state.lock();
         let obstacle = state.obstacle_to_letters.as_ref()?;
         let waited_ms = self.node.clock.monotonic() - obstacle.since;

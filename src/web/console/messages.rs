@@ -67,9 +67,9 @@ pub(super) struct Search {
     /// The path of the field that must have the value `find`; empty for a search in the bytes.
     #[serde(default)]
     field: String,
-    /// Whether the value of `field` must have the case of `find`.
-    #[serde(default)]
-    case: Case,
+    /// Whether the value of `field` may differ from `find` in case.
+    #[serde(default, rename = "ignoreCase")]
+    ignores_case: bool,
 }
 
 impl Search {
@@ -85,7 +85,8 @@ impl Search {
             Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
         };
         let value = (!self.find.is_empty()).then_some(self.find.as_str());
-        let field = Field::new(self.field.trim(), value, self.case).map_err(Fault::too_large)?;
+        let case = if self.ignores_case { Case::Ignored } else { Case::Exact };
+        let field = Field::new(self.field.trim(), value, case).map_err(Fault::too_large)?;
         Ok(Some(FieldSearch::new(field, &self.topic, part, schemas)))
     }
 }

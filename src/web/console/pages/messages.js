@@ -139,7 +139,7 @@ export async function messages(topic, signal) {
       const only = partition.value === "" ? null : Number(partition.value);
       const known = start === "before" ? edges.before : edges.after;
       const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value,
-        field: field.value, case: letters.value, within: within.value });
+        field: field.value, ignoreCase: letters.value === "ignored", within: within.value });
       edges = answer;
       const hasChanged = isLive && await decide(topic, records);
       if (isLive && (hasChanged || answer.records.length > 0)) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
