@@ -128,5 +128,5 @@
 {{- end }}
 
 {{- if and .Values.auth.enabled (not .Values.tls.enabled) (not .Values.auth.plaintextPasswords) }}
-  {{- fail "auth.enabled: the nodes would send their password in clear text. Set tls.enabled, or auth.plaintextPasswords" }}
+  {{- fail "auth.enabled: the nodes' password would go in clear text. Set tls.enabled, or auth.plaintextPasswords" }}
 {{- end }}

@@ -40,7 +40,8 @@ async function setUser(user, mechanisms, again) {
  * @param {Changed} again
  */
 async function removeUser(user, mechanism, again) {
-  const text = `${user} cannot log in by ${mechanism} any more, and those connections end. With its last password, a user loses its delegation tokens.`;
+  const text = `${user} cannot log in by ${mechanism} any more, and those connections end. ` +
+    "With its last password, a user loses its delegation tokens.";
   if (await ask({ title: "Delete the password", text, submit: "Delete", danger: true, run: () => call("user-delete", { user, mechanism }) })) {
     again("The password is deleted.");
   }
