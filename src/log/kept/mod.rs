@@ -14,7 +14,7 @@
 //! | `Mirror` | `cutting` | yes | after a day | moves into a stray |
 //! | `Damaged` | `rescue` | yes | by an operator | moves into a stray |
 //! | `Stray` | the rename of a log | yes | by an operator | stays |
-//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; the oldest segments for room | moves into a `-delete` directory |
+//! | `Undo` | [`crate::undo`] | yes | after `undo.window.ms`; the oldest segments for room | stays behind |
 //!
 //! Neither Kafka nor Vltava looks into the subfolders of a partition's directory at the start, and they are deleted
 //! with it. `folder` makes them, `bounds` has the rules for removing them, and `list` knows those of a node.

@@ -38,7 +38,7 @@ pub(super) struct Node {
     pub(super) is_incomplete: bool,
     /// The node does not start before this time, because its disk is being replaced.
     pub(super) down_until: Millis,
-    /// The log of a fixed voter's lost disk. A leader may still count its acknowledgements.
+    /// The log of the node's lost disk. A leader may still count its acknowledgements.
     pub(super) lost_log: Vec<Entry>,
     pub(super) log: Vec<Entry>,
     /// The log start offset: earlier records were deleted, and are in a snapshot.
@@ -196,13 +196,13 @@ impl Checker {
         }
 
         // A voter counts if it still has the disk with which it was added, and has synced the
-        // records.
+        // records, or if it had them when it lost its disk.
         let has_records = |voter: &ReplicaKey| {
             let other = &nodes[&voter.id];
             let new = known..to_index(end);
             let has_synced = other.synced >= end && other.log[new.clone()] == node.log[new.clone()];
             let had_them = other.lost_log.get(new.clone()) == Some(&node.log[new]);
-            *voter == key(voter.id, other.directory) && (has_synced || had_them)
+            (*voter == key(voter.id, other.directory) && has_synced) || had_them
         };
         let voters = machine.voters();
         let holders = voters.iter().filter(|voter| has_records(&voter.key)).count();

@@ -165,7 +165,8 @@ impl World {
         let directory = node.directory + 1;
         let truncations = node.truncations + 1;
         let fetch_id = node.fetch_id + 1;
-        *node = Node { directory, truncations, fetch_id, ..Node::default() };
+        let lost_log = std::mem::take(&mut node.log);
+        *node = Node { directory, truncations, fetch_id, lost_log, ..Node::default() };
     }
 
     /// Carries out an effect that concerns the voters.
