@@ -269,13 +269,19 @@ impl Log {
             return Ok(false);
         }
 
+        self.close_segment(first.base_offset(), now)?;
+        self.give_up_for_undo(first.base_offset())?;
+        Ok(true)
+    }
+
+    /// Prepares the replacement of the segment at `base`. Blocks on the disk.
+    pub fn close_segment(&mut self, base: Offset, now: Millis) -> Result<(), Error> {
         // Only a closed segment can be replaced, and only synced records may have gaps before them.
-        if Arc::ptr_eq(&first, &self.active.segment) {
+        if self.active.segment.base_offset() == base {
             self.roll(None, now)?;
         }
         self.flush(self.log_end_offset(), now)?;
-        self.give_up_for_undo(first.base_offset())?;
-        Ok(true)
+        Ok(())
     }
 
     /// The tiering settings, if the log's segments are being uploaded.

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::Pace;
 use super::output::{Output, Replacement};
 use super::records::for_each_record;
 use super::work::{Basis, Fault, for_each_batch, remove_leftovers};
@@ -113,29 +114,39 @@ fn needed_headers(segment: &Arc<Segment>, start: Offset) -> Result<HashSet<Offse
 /// `None` while the first segment is the active one.
 fn rewrite_first_segment(
     basis: &Basis,
-    mut copy: impl FnMut(&Batch<'_>, &mut Output) -> Result<(), Fault>,
+    copy: impl FnMut(&Batch<'_>, &mut Output) -> Result<(), Fault>,
 ) -> Result<Option<Replacement>, Error> {
-    let Basis { place, view, settings, .. } = basis;
-    let segments = view.segments();
+    let segments = basis.view.segments();
     let [first, next, ..] = segments.as_slice() else { return Ok(None) };
+    let mut unthrottled = |_| true;
+    rewrite_segment(basis, first, next.base_offset(), &mut unthrottled, copy).map(Some)
+}
+
+/// Writes a segment in place of the closed segment `old`, which ends at `end`, with what `copy`
+/// makes of each batch.
+pub(super) fn rewrite_segment(
+    basis: &Basis,
+    old: &Arc<Segment>,
+    end: Offset,
+    pace: Pace<'_>,
+    mut copy: impl FnMut(&Batch<'_>, &mut Output) -> Result<(), Fault>,
+) -> Result<Replacement, Error> {
+    let Basis { place, view, settings, .. } = basis;
 
     // Remove the files that an interrupted compaction may have left.
     remove_leftovers(place)?;
     let interval = settings.index_interval_bytes.into();
     let master_key = place.master_for_copies(settings)?;
-    let base = first.base_offset();
-    let end = next.base_offset();
+    let base = old.base_offset();
     let aborted = view.aborted_transactions(base, end)?;
     // The copy gets the same modification time, by which retention goes if there are no timestamps.
-    let modified = place.files.modified(&first.path(LOG))?;
+    let modified = place.files.modified(&old.path(LOG))?;
 
     let mut output = Output::create(place, base, interval, master_key.as_ref())?;
     let first_position = 0;
-    let mut unthrottled = |_| true;
-    let mut outcome =
-        for_each_batch(first, first_position, &basis.damaged_at, &mut unthrottled, |batch| {
-            copy(batch, &mut output).map(|()| true)
-        });
+    let mut outcome = for_each_batch(old, first_position, &basis.damaged_at, pace, |batch| {
+        copy(batch, &mut output).map(|()| true)
+    });
 
     // The new segment's transaction index lists the aborted transactions whose markers it has.
     for txn in aborted.into_iter().filter(|txn| txn.last_offset < end) {
@@ -147,7 +158,7 @@ fn rewrite_first_segment(
         output.discard();
         return Err(error);
     }
-    Ok(Some(output.replace(vec![first.clone()])))
+    Ok(output.replace(vec![old.clone()]))
 }
 
 /// Appends `bytes`, which were made from the batch with `header`.

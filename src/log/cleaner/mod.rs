@@ -35,6 +35,7 @@
 //!   (KIP-98) that a new replica, or a start without a snapshot, needs to recognize a retry.
 //! * The last batch of each new segment stays too. So it ends where the next begins, and a gap there proves a loss.
 
+mod encrypting;
 mod erasing;
 mod filter;
 mod group;
@@ -46,6 +47,7 @@ mod records;
 mod transactions;
 mod work;
 
+pub use encrypting::{encrypt_segment, first_unencrypted};
 pub use erasing::{erase_deleted, has_deleted, shrink_first_segment};
 pub use inlining::Inlining;
 pub(super) use offset_map::OffsetMap;

@@ -8,6 +8,7 @@ mod cordoned;
 mod dead_letters;
 mod disk;
 mod diskless;
+mod encrypting;
 mod fairness;
 mod hanging;
 mod harness;

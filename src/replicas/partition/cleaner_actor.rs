@@ -61,6 +61,25 @@ pub struct CleanerSpec {
     pub state: Arc<CleanerState>,
 }
 
+impl CleanerSpec {
+    /// The time between two scans of the logs.
+    pub(super) fn backoff(&self) -> Duration {
+        let wait_ms = self.config.load().log_cleaner_backoff_ms().clamp(1, BACKOFF_MAX_MS);
+        Duration::from_millis(wait_ms.unsigned_abs())
+    }
+
+    /// Whether a single segment of the replica may be replaced now. A segment with records in an
+    /// object store must stay as it is.
+    pub(super) fn may_rewrite(&self, replica: &Replica) -> bool {
+        !replica.is_offline()
+            && !replica.is_tiered()
+            && !replica.is_diskless()
+            && !replica.is_under_repair()
+            && !replica.device().is_stuck()
+            && self.table.moving(&replica.id).is_none()
+    }
+}
+
 /// The partitions that are being compacted, by this actor or an earlier one, and those that could not be.
 #[derive(Debug, Default)]
 pub struct CleanerState {
@@ -136,9 +155,7 @@ impl Cleaner {
 
     /// Starts the next scan after `log.cleaner.backoff.ms`.
     fn schedule_scan(&mut self, ctx: &mut Context<Self>) {
-        let wait_ms = self.spec.config.load().log_cleaner_backoff_ms().clamp(1, BACKOFF_MAX_MS);
-        let wait = Duration::from_millis(wait_ms.unsigned_abs());
-        self.timer = Some(ctx.run_later(wait, |cleaner, ctx| {
+        self.timer = Some(ctx.run_later(self.spec.backoff(), |cleaner, ctx| {
             cleaner.timer = None;
             cleaner.scan(ctx);
         }));
@@ -330,6 +347,7 @@ impl Actor for Cleaner {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.schedule_scan(ctx);
         ctx.spawn(wrap_future(super::shrinking::run(self.spec.clone())));
+        ctx.spawn(wrap_future(super::encrypting::run(self.spec.clone(), self.wanted.clone())));
         let spec = self.spec.clone();
         ctx.spawn(wrap_future(async move {
             loop {

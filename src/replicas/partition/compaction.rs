@@ -15,7 +15,7 @@ use super::replica::Replica;
 use vltava_log::Log;
 use vltava_log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
 use vltava_log::cleaner::{
-    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, is_stopped,
+    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, encrypt_segment, is_stopped,
 };
 use vltava_metrics::Cleaned;
 use vltava_protocol::bucket::Fill;
@@ -125,12 +125,21 @@ impl Compaction {
         self.clean(now, now).await.map(drop).map_err(EarlyEnd::into_error)
     }
 
-    /// Replaces the first segment by the copy that `rewrite` makes without its deleted records.
-    pub(super) async fn rewrite_first_segment(
+    /// Replaces the closed segment at `base` by an encrypted copy.
+    pub(super) async fn encrypt_segment(self, base: Offset) -> Result<(), Error> {
+        let mut pacer = self.pacer();
+        self.rewrite_segment(move |basis| {
+            encrypt_segment(basis, base, &mut |bytes| pacer.take(bytes))
+        })
+        .await
+    }
+
+    /// Replaces one segment by the copy that `rewrite` makes of it.
+    pub(super) async fn rewrite_segment(
         self,
-        rewrite: fn(&Basis) -> Result<Option<Replacement>, Error>,
+        rewrite: impl FnOnce(&Basis) -> Result<Option<Replacement>, Error> + Send + 'static,
     ) -> Result<(), Error> {
-        let erase = async {
+        let replace = async {
             let basis = self.replica.with_log(Log::prepare_cleaning).await??;
             self.checkpoint_recovery_point().await?;
             match spawn_blocking(move || rewrite(&basis)).await?? {
@@ -138,7 +147,7 @@ impl Compaction {
                 None => Ok(()),
             }
         };
-        erase.await.map_err(EarlyEnd::into_error)
+        replace.await.map_err(EarlyEnd::into_error)
     }
 
     /// Compacts the log, and reports damage that is found on the way. Tombstones expire by the time

@@ -54,6 +54,7 @@
 //! # Other files
 //!
 //! * `undo/` restores deleted records, `purge.rs` erases them, `shrinking.rs` frees their room on a full disk.
+//! * `encrypting.rs` encrypts the records that are older than their topic's master key.
 
 mod actor;
 pub mod append;
@@ -66,6 +67,7 @@ pub(crate) mod damage;
 mod deletion;
 mod directories;
 pub mod disk_health;
+mod encrypting;
 pub mod expiry;
 pub mod fence_refusals;
 pub mod fitness;

@@ -149,7 +149,7 @@ async fn erase_in_log(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<(), 
         let replica = replica.clone();
         let wanted = Arc::new(AtomicBool::new(true));
         Compaction { spec, replica, candidate: Candidate::default(), wanted, guard }
-            .rewrite_first_segment(erase_deleted)
+            .rewrite_segment(erase_deleted)
             .await?;
     }
     Ok(())

@@ -49,8 +49,7 @@ pub(super) async fn run(spec: CleanerSpec) {
     }
 }
 
-/// Whether the replica is on a full disk, and starts within its first segment. A segment with
-/// records in an object store must stay as it is.
+/// Whether the replica is on a full disk, and starts within its first segment.
 fn may_shrink(spec: &CleanerSpec, replica: &Replica) -> bool {
     let Some(view) = replica.open_view() else { return false };
     spec.logs.is_full(replica.log_dir())
@@ -58,12 +57,7 @@ fn may_shrink(spec: &CleanerSpec, replica: &Replica) -> bool {
             .segments()
             .first()
             .is_some_and(|first| first.base_offset() < view.log_start_offset())
-        && !replica.is_offline()
-        && !replica.is_tiered()
-        && !replica.is_diskless()
-        && !replica.is_under_repair()
-        && !replica.device().is_stuck()
-        && spec.table.moving(&replica.id).is_none()
+        && spec.may_rewrite(replica)
 }
 
 /// Rewrites the replica's first segment. Returns `false` if that is not worth it, or does not fit.
@@ -85,7 +79,7 @@ async fn shrink(spec: &CleanerSpec, replica: &Arc<Replica>) -> Result<bool, Erro
     let wanted = Arc::new(AtomicBool::new(true));
     let candidate = Candidate::default();
     Compaction { spec: spec.clone(), replica: replica.clone(), candidate, wanted, guard }
-        .rewrite_first_segment(shrink_first_segment)
+        .rewrite_segment(shrink_first_segment)
         .await?;
     Ok(true)
 }

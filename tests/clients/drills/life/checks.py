@@ -108,6 +108,14 @@ def check_protection(world: World, topic: TopicPlan) -> None:
             if secret(topic.name) in first_value(consumer, topic.name):
                 raise Finding("a masked field is shown", topic.name)
 
+    def check_segments() -> None:
+        # What undo keeps is in folders of its own, and stays as it was deleted.
+        files = [file for node in world.main.brokers for file in node.data.glob(f"{topic.name}-[0-9]/*.log")]
+        refuse("records are in clear", topic.name, (file for file in files if has_text(file, secret(topic.name))))
+
+    if topic.name in world.encrypted_late:
+        patiently(check_segments)
+
     if topic.kind == "encrypted":
         nodes = [*world.main.brokers, *world.standby.brokers]
         files = [file for node in nodes for file in node.data.glob(f"{topic.name}-*/**/*.log")]

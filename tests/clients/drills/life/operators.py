@@ -64,6 +64,13 @@ def change_setting(world: World, dice: Random) -> None:
         sloppily(world.main, dice, "configs", "--alter", "--topic", topic.name, *change)
 
 
+@act("configs")
+def encrypt_late(world: World, dice: Random) -> None:
+    if topic := world.topic(dice, lambda it: it.kind not in IN_THE_STORE and not it.may_be_mirrored):
+        world.main.insist("configs", "--alter", "--topic", topic.name, "--add-config", "encryption.key=life")
+        world.encrypted_late.add(topic.name)
+
+
 @act("delete-records")
 def delete_records(world: World, dice: Random) -> None:
     if not (topic := world.topic(dice, lambda it: it.kind != "compacted")):

@@ -37,6 +37,8 @@ class World:
         # The topics that the standby has begun to copy, and those that have been brought back by undo.
         self.mirrored: set[str] = set()
         self.restored: set[str] = set()
+        # The topics that have got their master key after their first records.
+        self.encrypted_late: set[str] = set()
 
     def begin(self) -> None:
         self.main.keys.touch(0o600)
