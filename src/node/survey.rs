@@ -151,7 +151,12 @@ async fn store_safer_settings(parts: &NodeParts) -> bool {
         let Ok(response) = parts.context.controller.send(request).await else { return false };
         match response.responses.first().filter(|result| result.error_code != 0) {
             Some(refusal) => {
-                tracing::warn!(key, why = ?refusal.error_message, "the new cluster refuses this safer setting of a node's file");
+                let why = refusal.error_message.as_deref().unwrap_or_default();
+                tracing::warn!(
+                    key,
+                    why,
+                    "the new cluster refuses this safer setting of a node's file"
+                );
             }
             None => {
                 tracing::info!(key, "the new cluster takes this safer setting of a node's file")
