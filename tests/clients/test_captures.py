@@ -268,7 +268,9 @@ def test_a_column_that_is_renamed_before_the_capture_sees_it_stops_the_capture(c
     capture.command("--pause")
     capture.command("--alter", "--set", "column.exclude.list=public.orders.item")
     capture.database.sql("ALTER TABLE orders RENAME item TO good", "INSERT INTO orders VALUES (3, 'cocoa', 1)")
-    resuming = subprocess.Popen([binary(), "captures", "-b", capture.node.address, "--capture", capture.name, "--resume"])
+    resuming = subprocess.Popen(
+        [binary(), "captures", "-b", capture.node.address, "--capture", capture.name, "--resume"]
+    )
     until("it fails", lambda: "public.orders.item matches no column" in (capture.report().get("failure") or ""))
     assert capture.operations() == [("r", 1), ("r", 2)]
 

@@ -1,8 +1,8 @@
 """Tables of last values as copies of a database. The records have the forms that Debezium 3.7 gives them."""
 
 import json
-import shutil
 import math
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -93,7 +93,7 @@ def test_a_table_outlives_its_topic_goes_on_after_an_undo_and_takes_no_namesake(
     assert site.readers().catalog.list_tables("kafka") == []
     with pytest.raises(Refused, match="is not erased: file://"):
         site.run(*purge)
-    shutil.rmtree(site.directory / "lake")
+    shutil.rmtree(site.directory / "lake/kafka")
     assert "Done" in site.run(*purge)
 
 
@@ -125,7 +125,7 @@ def test_a_masked_field_reaches_a_table_only_with_the_permission(site: Lake) -> 
     fields = [field | {"confluent:tags": ["PII"]} for field in PERSON["fields"]]
     site.add_schema("customers-value", PERSON | {"fields": fields})
     until("the first files are gone", lambda: not any(file.exists() for file in files))
-    assert [row["name"] for row in site.readers().until_rows("customers", 3)] == [""] * 3
+    assert [row["name"] for row in site.readers().until_rows("customers", 3)] == ["", None, ""]
 
     # Now only the table has the first record.
     site.set("customers", "iceberg.unmasked.tags=PII", "ann")
