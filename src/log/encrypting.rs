@@ -76,12 +76,6 @@ impl PartitionView {
             changes == keys.masters.changes() && base_offset >= first.base_offset();
         is_still_locked.then_some(master)
     }
-
-    /// Whether Vault has not given this master key to the node.
-    pub fn awaits_master_key(&self, master: &str) -> bool {
-        let segments = self.segments();
-        segments.last().is_some_and(|segment| segment.place().data_keys.is_unavailable(master))
-    }
 }
 
 impl Log {

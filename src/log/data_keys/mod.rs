@@ -209,11 +209,6 @@ impl DataKeys {
         key.is_current(&self.masters)
     }
 
-    /// Whether Vault has not given this master key.
-    pub(crate) fn is_unavailable(&self, master: &str) -> bool {
-        self.masters.is_unavailable(master)
-    }
-
     /// The associated data that binds a wrapped key to its partition, so that it cannot be unwrapped in another.
     fn context(&self, base_offset: Offset, id: u32) -> String {
         format!("{} {base_offset} {id:08x}", self.partition)

@@ -231,10 +231,6 @@ impl KeyProvider for KeyFile {
         }
     }
 
-    fn is_unavailable(&self, master: &str) -> bool {
-        self.keys.read().wrapped.get(master).is_some_and(|entry| entry.key.is_none())
-    }
-
     fn has(&self, master: &str) -> bool {
         self.keys.read().get(master).is_some()
     }

@@ -61,9 +61,6 @@ pub trait KeyProvider: Send + Sync + fmt::Debug {
     /// Applies Vault's answer for a key, unless its line has changed since.
     fn take_answer(&self, asked: &WrappedKey, answer: Answer);
 
-    /// Whether this master key is wrapped, and Vault has not given it.
-    fn is_unavailable(&self, master: &str) -> bool;
-
     /// Whether this master key can be used now.
     fn has(&self, master: &str) -> bool;
 }
@@ -138,11 +135,6 @@ impl MasterKeys {
         for (key, answer) in asked.iter().zip(answers) {
             provider.take_answer(key, answer);
         }
-    }
-
-    /// See [`KeyProvider::is_unavailable`].
-    pub(crate) fn is_unavailable(&self, master: &str) -> bool {
-        self.0.as_ref().is_some_and(|provider| provider.is_unavailable(master))
     }
 
     /// See [`KeyProvider::has`].
