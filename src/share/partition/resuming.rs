@@ -29,7 +29,7 @@ impl SharePartitions {
     /// Opens each share partition of the groups with a dead-letter queue once in each leader epoch.
     /// Never returns.
     pub async fn resume_dead_letters(&self) {
-        let mut resumed = BTreeSet::new();
+        let mut resumed = BTreeSet::<Leadership>::new();
         loop {
             tokio::time::sleep(PAUSE).await;
             let groups = groups_with_queues(&self.node);
@@ -38,6 +38,7 @@ impl SharePartitions {
             }
 
             let current = leaderships(&self.node);
+            resumed.retain(|leadership| current.contains(leadership));
             let new = Vec::from_iter(current.difference(&resumed).copied());
             if new.is_empty() {
                 continue;
