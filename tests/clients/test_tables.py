@@ -40,6 +40,12 @@ class Lake(MaskedSite):
     def set(self, topic: str, setting: str, user: str = "admin") -> None:
         self.run_as(user, "configs", "--alter", "--topic", topic, "--add-config", setting)
 
+    def adopt(self) -> None:
+        """Lets a cluster on a copy of the disks take the tables over."""
+        # A killed broker may have left an unfinished file beside the claim.
+        [claim] = (file for file in (self.directory / "lake").glob("owner-*") if not file.suffix)
+        assert self.alter(BROKER, "", {"object.store.adopted.claims": claim.read_text().split()[0]}) == 0
+
     def turn_off(self, topic: str) -> None:
         self.set(topic, "iceberg.mode=off")
         until("the writer has ended", lambda: not status(self.address, topic)["writer"])
@@ -206,6 +212,8 @@ def test_a_cluster_from_old_disks_stops_until_the_table_is_registered_and_finds_
     copy.rename(data)
     # The same leader epoch as before, and as many records.
     site.start().topic("old").produce(2, 4)
+    until_problem(site.address, "--add-config object.store.adopted.claims=")
+    site.adopt()
     until_problem(site.address, f"The newest metadata file is {entry['metadata']}")
     register = ("tables", "--register", entry["metadata"], "--execute")
     with pytest.raises(Refused):
@@ -232,6 +240,7 @@ def test_a_copy_of_the_disks_leaves_a_table_in_another_catalog_alone(tmp_path: P
         shutil.rmtree(data)
         copy.rename(data)
         site.start().topic("copied").produce(1, 3)
+        site.adopt()
         until_problem(site.address, "a commit that this cluster does not know")
         assert [row["value"] for row in readers.rows("copied")] == [b"a", b"original"]
         assert "whether the writer goes on" in site.run("tables", "--register", "kafka.copied", "--execute")
