@@ -170,7 +170,7 @@ def test_a_denial_reaches_all_members_and_nobody_else(tmp_path: Path) -> None:
 
 @needs_directory
 def test_changes_in_the_directory_get_a_clear_answer(tmp_path: Path) -> None:
-    settings = {"ldap.user.search.scope": 2, "ldap.java.naming.referral": "follow"}
+    settings = {"ldap.user.search.scope": 2}
     with Directory(tmp_path / "ldap") as directory, node_of(tmp_path, directory.settings() | settings) as node:
         deny(node, "staff")
         assert by_token(node, "bob") == 200

@@ -218,10 +218,10 @@ async fn groups(
     };
 
     // A search has met a referral to another server. Referrals are never followed, which leaves a
-    // gap if the operator has asked for them, and so counts on the groups there.
+    // gap unless the operator has said that the groups there do not count.
     if connection.was_referred && settings.wants_referrals {
         why_incomplete =
-            Some("a referral is not followed, whatever ldap.java.naming.referral says".to_owned());
+            Some("a referral is not followed: set ldap.java.naming.referral=ignore if the groups there do not count".to_owned());
     }
 
     let Some(why) = why_incomplete else { return Ok(groups) };

@@ -189,7 +189,7 @@ impl Settings {
                 pattern.as_deref(),
             )?,
             wants_referrals: !unread
-                .text("java.naming.referral", "ignore")
+                .text("java.naming.referral", "throw")
                 .eq_ignore_ascii_case("ignore"),
             page_size: unread.number("search.page.size", 100)?.into(),
             refresh: Duration::from_millis(unread.number("refresh.interval.ms", 45_000)?.into()),
