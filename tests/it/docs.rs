@@ -246,3 +246,35 @@ fn files_in_the_map_are_in_the_folder_of_their_row() {
     paths.retain(|path| !path.exists());
     assert!(paths.is_empty(), "the map names missing files: {paths:?}");
 }
+
+#[test]
+fn each_cell_of_the_protections_has_a_test_or_a_reason() {
+    let page = read("docs/secure/copies.md");
+    let rows = page.lines().filter(|line| line.starts_with("| "));
+    let mut rows = rows.map(|row| Vec::from_iter(row.trim_matches('|').split('|').map(str::trim)));
+    let heads = rows.next().expect("a table");
+
+    // A reason is in italics.
+    let mut needing_tests = Vec::new();
+    for row in rows {
+        assert_eq!(row.len(), heads.len(), "{row:?}");
+        for (head, cell) in heads.iter().zip(&row).skip(1) {
+            let protection = head.trim_start_matches('[').split(']').next().unwrap_or(head);
+            if !cell.starts_with('*') {
+                needing_tests.push(format!("{}: {protection}", row[0].trim_matches('*')));
+            }
+        }
+    }
+
+    let list = read("tests/it/copies.txt");
+    let mut having_tests = Vec::new();
+    for entry in list.split("\n\n").skip(1) {
+        let (cell, tests) = entry.split_once('\n').expect("a cell has a test");
+        having_tests.push(cell);
+        for test in tests.split_whitespace() {
+            let (file, name) = test.split_once("::").expect("a file and a name");
+            assert!(read(file).contains(&format!(" {name}(")), "{test} does not exist");
+        }
+    }
+    assert_eq!(having_tests, needing_tests);
+}
