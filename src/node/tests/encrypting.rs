@@ -41,7 +41,7 @@ fn a_late_key_encrypts_the_closed_segments_and_the_active_one() {
         }
         assert!(has_secret(&files));
 
-        let change = set_configs(ResourceType::Topic, "topic", &[("encryption.key", "k")]);
+        let change = set_configs(ResourceType::TOPIC, "topic", &[("encryption.key", "k")]);
         assert_eq!(node.answer(&change, 1).await.responses[0].error_code, 0);
         until(|| !has_secret(&files)).await;
 
