@@ -176,6 +176,39 @@ impl State {
         fingerprints
     }
 
+    /// The versions of mirrors' sources that have not arrived here, for the subjects that
+    /// `is_wanted` picks as in [`Self::fingerprints`]. No registry has these lines among its own.
+    pub fn uncopied(&self, is_wanted: &dyn Fn(&str) -> bool) -> Fingerprints {
+        let mut uncopied = Fingerprints::new();
+        let mut add = |name: &str, line: String| {
+            uncopied.entry(names::split(name).1.to_owned()).or_default().insert(line);
+        };
+        let families: Vec<_> = self.tag_sources(is_wanted).collect();
+
+        for (cluster, comparison) in self.comparisons.iter() {
+            if comparison.is_cut_off {
+                for (name, _) in &families {
+                    add(name, format!("thousands of schemas of the mirrored cluster {cluster}"));
+                }
+            }
+            for missing in comparison.missing.iter().filter(|missing| !missing.has_arrived(self)) {
+                let Missing { subject, number, id, .. } = missing;
+                let line = format!(
+                    "version {number} of '{subject}', which has the id {id} in the mirrored cluster {cluster}"
+                );
+                if is_wanted(names::split(subject).1) {
+                    add(subject, line.clone());
+                }
+                for (name, versions) in &families {
+                    if versions.iter().any(|version| *version.subject == **subject) {
+                        add(name, line.clone());
+                    }
+                }
+            }
+        }
+        uncopied
+    }
+
     /// Returns those lines of another registry's fingerprints that this registry lacks.
     pub fn lacking(&self, mut theirs: Fingerprints) -> Fingerprints {
         let ours = self.fingerprints(&|name| theirs.contains_key(name));

@@ -1,5 +1,6 @@
 """A masked topic in another cluster: its copy neither shows a tagged field nor loses another."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,7 +23,7 @@ def sites(tmp_path: Path) -> Iterator[Sites]:
         yield east, west
 
 
-def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites) -> None:
+def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites, tmp_path: Path) -> None:
     east, west = sites
     strategy = "--config=confluent.value.subject.name.strategy=TopicRecordNameStrategy"
     east.run("topics", "--create", "--topic=events", "--config=masked.tags=PII", strategy)
@@ -52,6 +53,19 @@ def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites) -> None:
     assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
     west.put("people", [person(third, 3, "its own")])
     assert b"its own" in west.fetch_as("bob", "people", 3)["records"]
+
+    # A restored topic is not a mirror, so no broker would hold the record with the conflicting id back.
+    backup = west.run("backup", "--to", place := str(tmp_path / "backup"), "--topics", "people")
+    west.run("topics", "--delete", "--topic", "people")
+    conflict = f"which has the id {third} in the mirrored cluster"
+    with pytest.raises(Refused, match=conflict):
+        west.run("restore", "--from", place, "--topics", "people")
+    assert "a restore needs --trust-schemas" in backup
+    # In a backup of an earlier release, only the saved registry has the conflict.
+    manifest = next(Path(place).glob("backups/*.json"))
+    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"schemas": {}}))
+    with pytest.raises(Refused, match=conflict):
+        west.run("restore", "--from", place, "--topics", "people")
 
 
 def test_a_stop_waits_for_consent_although_no_fetcher_has_seen_a_masked_record(sites: Sites) -> None:

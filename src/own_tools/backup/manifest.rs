@@ -8,12 +8,15 @@ use serde::{Deserialize, Serialize};
 use vltava_config::master_key;
 use vltava_metadata::masks::tags_in;
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
-use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId};
+use vltava_protocol::types::{LeaderEpoch, Millis, Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records::checksum;
 use vltava_tools::options::Exception;
 
 /// The latest version of the manifest format, which has encrypted files. A backup without any has version 1.
 pub(super) const FORMAT: u32 = 2;
+
+/// The offsets of each group.
+pub(super) type Groups = BTreeMap<String, Vec<Position>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Manifest {
@@ -23,8 +26,14 @@ pub(super) struct Manifest {
     pub(super) taken_at_ms: Millis,
     pub(super) cluster_id: Option<String>,
     pub(super) topics: Vec<Topic>,
-    /// The committed offsets of each group.
-    pub(super) groups: BTreeMap<String, Vec<Position>>,
+    /// The committed offsets of consumer groups and streams groups.
+    pub(super) groups: Groups,
+    /// The start offsets of share groups.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) share_groups: Groups,
+    /// The groups' own settings, without defaults.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) group_configs: BTreeMap<String, BTreeMap<String, String>>,
     pub(super) acls: Vec<Acl>,
     pub(super) quotas: Vec<Quota>,
     /// The schemas that define the masks of topics. `None` if no topic is masked, or if the schemas
@@ -151,6 +160,12 @@ impl Manifest {
     pub(super) fn partitions(&self, name: &str, id: &str) -> &[Partition] {
         let topic = self.topic(name, id).filter(|topic| !topic.is_compacted());
         topic.map_or(&[], |topic| &topic.partitions)
+    }
+}
+
+impl Position {
+    pub(super) fn topic_partition(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.partition)
     }
 }
 

@@ -79,17 +79,36 @@ pub(super) async fn registry(cluster: &mut Cluster) -> Result<State, ClientError
     Ok(state)
 }
 
+fn add_lines(fingerprints: &mut Fingerprints, more: Fingerprints) {
+    for (subject, lines) in more {
+        fingerprints.entry(subject).or_default().extend(lines);
+    }
+}
+
 /// The fingerprints of the schemas by which `topics` are masked; none if no topic is.
+///
+/// They include the schemas that a mirror could not copy. Brokers hold back mirrored records for
+/// those, but a restored topic is not a mirror, so its restore must be refused.
 pub(super) async fn fingerprints(
     cluster: &mut Cluster,
     topics: &[Topic],
+    tell: &mut dyn FnMut(String),
 ) -> Result<Option<Fingerprints>, ClientError> {
     let masked: Vec<_> = topics.iter().filter(|topic| is_masked(topic)).collect();
     if masked.is_empty() {
         return Ok(None);
     }
     let state = registry(cluster).await?;
-    Ok(Some(state.fingerprints(&|subject| is_needed(&masked, subject))))
+    let uncopied = state.uncopied(&|subject| is_needed(&masked, subject));
+    for subject in uncopied.keys() {
+        tell(format!(
+            "{subject}: schemas of a mirror's source are missing, so a restore needs --trust-schemas"
+        ));
+    }
+
+    let mut needed = state.fingerprints(&|subject| is_needed(&masked, subject));
+    add_lines(&mut needed, uncopied);
+    Ok(Some(needed))
 }
 
 /// Reads the registry from the backup of its topic `name`. Returns `None` if the backup lacks it.
@@ -139,7 +158,7 @@ pub(super) async fn check(
     let saved = saved_registry(place, manifest, &registry_name, wanted).await?;
 
     // The needed schemas are those that the manifest lists, or else those in the backup's registry.
-    let needed = match (&manifest.schemas, &saved) {
+    let mut needed = match (&manifest.schemas, &saved) {
         (Some(listed), _) => listed.clone(),
         (None, Some(state)) => state.fingerprints(&|subject| is_needed(&masked, subject)),
         (None, None) => {
@@ -149,6 +168,10 @@ pub(super) async fn check(
             ));
         }
     };
+    // The manifests of earlier releases do not list what a mirror could not copy.
+    if let Some(state) = &saved {
+        add_lines(&mut needed, state.uncopied(&|subject| is_needed(&masked, subject)));
+    }
 
     // Compare with the registry that the cluster will have: the restored one, or else its own.
     let restores_registry = topics.iter().any(|topic| topic.name == registry_name);

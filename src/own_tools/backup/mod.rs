@@ -4,6 +4,8 @@
 //! A backup is `save`, `copying` and `reading`; a restore is `restore`, `limits` and `writing`. `place` and `manifest`
 //! have the stored form. Neither reports success before it has read back all that it has written.
 //!
+//! `groups` reads the offsets and settings of groups, with the help of `share_groups` and `group_settings`.
+//!
 //! `masks` and `acls` check that a restored topic stays protected. `earlier` encrypts old backups of a topic that has
 //! got a master key.
 //!
@@ -14,6 +16,8 @@ mod bucket;
 mod copying;
 mod earlier;
 mod encrypted;
+mod group_settings;
+mod groups;
 pub mod in_store;
 mod leaders;
 mod limits;
@@ -25,6 +29,7 @@ mod reading;
 mod restore;
 mod save;
 mod schemas;
+mod share_groups;
 #[cfg(test)]
 mod tests;
 mod tiered;
@@ -93,7 +98,7 @@ fn summary(manifest: &Manifest) -> String {
         "{} topics, {} bytes, {} groups, {} ACLs, {} quotas",
         manifest.topics.len(),
         manifest.size(),
-        manifest.groups.len(),
+        manifest.groups.len() + manifest.share_groups.len(),
         manifest.acls.len(),
         manifest.quotas.len()
     )

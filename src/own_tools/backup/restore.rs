@@ -13,7 +13,7 @@ use super::limits::{self, Changes, Limits, is_guard};
 use super::manifest::{self, Manifest, Position, Topic};
 use super::place::Place;
 use super::writing::{Moved, TIMEOUT_MS, Writer};
-use super::{encrypted, masks, schemas};
+use super::{encrypted, group_settings, masks, schemas, share_groups};
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::admin::{self, acls};
 use vltava_client::offsets::{self, Committer, Positions};
@@ -58,7 +58,7 @@ pub(super) struct Wanted {
     pub(super) now: Millis,
 }
 
-/// Restores the selected topics of `manifest`, the offsets of their groups and, in a restore of
+/// Restores the selected topics of `manifest`, the offsets and settings of their groups and, in a restore of
 /// everything, the ACLs and quotas. `tell` receives an output line for each topic and group.
 ///
 /// A failure of a group's offsets or of the settings that a topic gets after its
@@ -109,19 +109,10 @@ pub(super) async fn restore(
         }
     }
 
-    let mut failed_groups = 0;
-    for (group, positions) in &manifest.groups {
-        match commit(cluster, group, positions, &new_offsets).await {
-            Ok(true) => tell(format!("{group}: committed offsets")),
-            // The group has no offset in a restored partition.
-            Ok(false) => {}
-            // The group may have members already. Continue with the other groups.
-            Err(error) => {
-                tell(format!("{group}: its offsets cannot be committed: {error}"));
-                failed_groups += 1;
-            }
-        }
-    }
+    let failed_settings =
+        Box::pin(restore_group_settings(cluster, manifest, is_whole, &new_offsets, &mut tell))
+            .await;
+    let failed_groups = Box::pin(restore_offsets(cluster, manifest, &new_offsets, &mut tell)).await;
 
     if is_whole {
         set_quotas(cluster, manifest).await?;
@@ -129,6 +120,7 @@ pub(super) async fn restore(
 
     let failures = [
         (failed_groups, "groups have no committed offsets"),
+        (failed_settings, "groups lack settings"),
         (failed_topics, "topics lack settings"),
     ];
     let lacks: Vec<_> = failures
@@ -359,6 +351,61 @@ fn with_advice_to_delete(thrown: Exception) -> Exception {
     Exception { message, ..thrown }
 }
 
+/// Restores the settings of the groups that read a restored partition, or of all if the restore
+/// `is_whole`. Returns the number of groups for which that fails.
+async fn restore_group_settings(
+    cluster: &mut Cluster,
+    manifest: &Manifest,
+    is_whole: bool,
+    moved: &BTreeMap<TopicPartition, Moved>,
+    tell: &mut impl FnMut(String),
+) -> usize {
+    let mut failed = 0;
+    for (group, saved) in &manifest.group_configs {
+        let positions = manifest.groups.get(group).or_else(|| manifest.share_groups.get(group));
+        let is_restored = |position: &Position| moved.contains_key(&position.topic_partition());
+        if !is_whole && !positions.into_iter().flatten().any(is_restored) {
+            continue;
+        }
+        match group_settings::restore(cluster, group, saved).await {
+            Ok(true) => tell(format!("{group}: settings")),
+            Ok(false) => tell(format!("{group}: keeps the settings that it has in this cluster")),
+            Err(error) => {
+                tell(format!("{group}: its settings cannot be set: {error}"));
+                failed += 1;
+            }
+        }
+    }
+    failed
+}
+
+/// Restores the offsets of all groups. Returns the number of groups for which that fails.
+async fn restore_offsets(
+    cluster: &mut Cluster,
+    manifest: &Manifest,
+    moved: &BTreeMap<TopicPartition, Moved>,
+    tell: &mut impl FnMut(String),
+) -> usize {
+    let mut failed = 0;
+    let mut report = |group: &str, outcome: Result<bool, ClientError>| match outcome {
+        Ok(true) => tell(format!("{group}: committed offsets")),
+        // The group has no offset in a restored partition.
+        Ok(false) => {}
+        // The group may have members already. Continue with the other groups.
+        Err(error) => {
+            tell(format!("{group}: its offsets cannot be committed: {error}"));
+            failed += 1;
+        }
+    };
+    for (group, positions) in &manifest.groups {
+        report(group, commit(cluster, group, positions, moved).await);
+    }
+    for (group, positions) in &manifest.share_groups {
+        report(group, share_groups::restore(cluster, group, positions, moved).await);
+    }
+    failed
+}
+
 /// Commits a consumer group's saved `positions`, translated by `moved` to the restored offsets, and
 /// reads them back. Returns `false` if the group has no offset in any restored partition.
 async fn commit(
@@ -370,7 +417,7 @@ async fn commit(
     let mut to_commit = Positions::new();
     let mut metadata = BTreeMap::new();
     for position in positions {
-        let partition = TopicPartition::new(position.topic.clone(), position.partition);
+        let partition = position.topic_partition();
         if let Some(moved) = moved.get(&partition) {
             // The old leader epoch means nothing in the new topic, so commit none.
             to_commit.insert(partition.clone(), (moved.find(position.offset), NONE));

@@ -8,21 +8,18 @@
 //! Brokers can *mask* fields of a topic's records, which hides them from a user who lacks the
 //! permission for their *tag*. A backup refuses such incomplete records, unless told otherwise.
 
-use std::collections::BTreeMap;
-
 use super::copying::{PartitionBackup, masked_refusal};
 use super::earlier;
+use super::groups::GroupReader;
 use super::leaders::is_led;
 use super::limits;
-use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
+use super::manifest::{Acl, FORMAT, File, Manifest, Quota, Topic};
 use super::masks;
 use super::place::Place;
 use super::progress::Progress;
 use super::schemas;
 use crate::command::counted;
-use vltava_client::admin::groups::every_group;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
-use vltava_client::offsets::committed;
 use vltava_client::partition::no_leader;
 use vltava_client::{ClientError, Cluster, admin};
 use vltava_config::describe::ConfigSource;
@@ -78,12 +75,14 @@ pub(super) struct Saved {
     pub(super) manifest: Manifest,
     /// The number of topics that cannot be read. For these the backup keeps the records of the previous one.
     unreadable_topics: usize,
+    /// The number of failures to read a share group's offsets or a group's settings. These are kept likewise.
+    unreadable_groups: usize,
     /// Why earlier backups still have unencrypted records of topics that are encrypted now.
     unencrypted: Option<Exception>,
 }
 
 impl Saved {
-    /// Fails if any topic could not be read for the backup.
+    /// Fails if any topic or group could not be read for the backup.
     pub(super) fn check(&self) -> Result<(), Exception> {
         if let Some(why) = &self.unencrypted {
             return Err(Exception::plain(format!(
@@ -92,7 +91,8 @@ impl Saved {
             )));
         }
         match self.unreadable_topics {
-            0 => Ok(()),
+            0 if self.unreadable_groups == 0 => Ok(()),
+            0 => Err(Exception::plain("some groups cannot be read; all else is saved")),
             count => Err(Exception::plain(format!(
                 "{} cannot be read; all else is saved",
                 counted(count, "topic")
@@ -154,64 +154,6 @@ async fn may_see_all(cluster: &mut Cluster, topic: &Topic) -> bool {
     admin::acls::may_see_tags(cluster, &topic.name, tags_in(&topic.configs)).await.unwrap_or(false)
 }
 
-/// The committed offsets of each group.
-type Groups = BTreeMap<String, Vec<Position>>;
-
-/// Waits until each group has a coordinator: a group without one is not listed.
-async fn await_coordinators(cluster: &mut Cluster) -> Result<(), ClientError> {
-    let led = cluster.retry(async |cluster| {
-        if is_led(cluster, OFFSETS_TOPIC).await? { Ok(()) } else { Err(no_leader()) }
-    });
-    led.await
-}
-
-/// Fails if groups of the previous backup, `before`, may only seem to be gone. A coordinator that
-/// cannot read its partition lists no groups, although the partition has a leader.
-async fn look_for_unlisted(
-    cluster: &mut Cluster,
-    groups: &Groups,
-    before: &Groups,
-) -> Result<(), ClientError> {
-    for group in before.keys().filter(|group| !groups.contains_key(*group)) {
-        match committed(cluster, group, None).await {
-            Err(error) if error.is_retriable() => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Adds the groups of the previous backup that are not listed now.
-fn add_unlisted_groups(groups: &mut Groups, before: &Groups) {
-    for (group, positions) in before {
-        groups.entry(group.clone()).or_insert_with(|| positions.clone());
-    }
-}
-
-/// Reads the offsets that consumer groups have committed for `topics`.
-async fn read_groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, Exception> {
-    let mut groups = BTreeMap::new();
-    for group in every_group(cluster).await? {
-        // Skip share groups and streams groups: their state is more than committed offsets.
-        if !["", "classic", "consumer"].contains(&&*group.group_type.to_ascii_lowercase()) {
-            continue;
-        }
-        let mut positions = Vec::new();
-        for (place, committed) in committed(cluster, &group.group_id, None).await? {
-            if topics.includes(&place.topic)? {
-                let offset = committed.offset;
-                let metadata = committed.metadata;
-                let TopicPartition { topic, partition } = place;
-                positions.push(Position { topic, partition, offset, metadata });
-            }
-        }
-        if !positions.is_empty() {
-            groups.insert(group.group_id, positions);
-        }
-    }
-    Ok(groups)
-}
-
 /// The state of a running backup.
 struct Saver<'a> {
     cluster: &'a mut Cluster,
@@ -225,32 +167,25 @@ struct Saver<'a> {
 }
 
 impl Saver<'_> {
-    /// Reads the committed offsets of all groups. If groups may be missing from the cluster's list,
-    /// reports that, and takes their offsets from the previous backup.
-    async fn groups_or_previous(&mut self) -> Result<Groups, Exception> {
-        let cluster = &mut *self.cluster;
-        // A group is silently missing from the list if it has no coordinator, or if its coordinator
-        // cannot read its partition. So wait for the coordinators, and then check that the groups
-        // of the previous backup that are not listed are really gone.
-        let mut offsets_error = await_coordinators(cluster).await.err();
-        let mut groups = read_groups(cluster, &self.order.topics).await?;
-        if offsets_error.is_none() {
-            offsets_error = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
-        }
-
-        if let Some(error) = offsets_error {
-            self.unreadable_topics += 1;
-            (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
-            add_unlisted_groups(&mut groups, &self.previous.groups);
-        }
-        Ok(groups)
-    }
-
     /// Saves the offsets, the topics, the ACLs and the quotas, and then writes the manifest.
     async fn save_all(&mut self) -> Result<Saved, Exception> {
         let order = self.order;
         // Read the committed offsets first, so that the backup has all records below them.
-        let groups = self.groups_or_previous().await?;
+        let reader = GroupReader {
+            cluster: self.cluster,
+            topics: &order.topics,
+            is_chosen: order.is_chosen,
+            previous: &self.previous,
+        };
+        let groups = Box::pin(reader.read()).await?;
+        let unreadable_groups = groups.failures.len();
+        for line in groups.failures {
+            (self.tell)(line);
+        }
+        if let Some(error) = groups.offsets_error {
+            self.unreadable_topics += 1;
+            (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
+        }
 
         let metadata = admin::topics::metadata_with_hidden(self.cluster).await?;
         let mut topics = Vec::new();
@@ -281,7 +216,8 @@ impl Saver<'_> {
         let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
         // The manifest lists the schemas that define the masks of these topics. Read them after the
         // records, so that the schema of every saved record is among them.
-        let schemas = Box::pin(masks::fingerprints(self.cluster, &topics)).await.unwrap_or_else(|error| {
+        let schemas = Box::pin(masks::fingerprints(self.cluster, &topics, self.tell)).await;
+        let schemas = schemas.unwrap_or_else(|error| {
             (self.tell)(format!("the schemas of masked topics cannot be read, so a restore needs --trust-schemas: {error}"));
             None
         });
@@ -291,13 +227,20 @@ impl Saver<'_> {
             taken_at_ms: order.now,
             cluster_id: metadata.cluster_id,
             topics,
-            groups,
+            groups: groups.committed,
+            share_groups: groups.shared,
+            group_configs: groups.configs,
             schemas,
             acls: acls(self.cluster).await?,
             quotas: quotas(self.cluster).await?,
         };
         self.place.add(&order.name, &manifest).await?;
-        Ok(Saved { manifest, unreadable_topics: self.unreadable_topics, unencrypted })
+        Ok(Saved {
+            manifest,
+            unreadable_topics: self.unreadable_topics,
+            unreadable_groups,
+            unencrypted,
+        })
     }
 
     /// Saves the schema registry's topic although the user has not selected it: without the schemas,
@@ -588,56 +531,7 @@ async fn quotas(cluster: &mut Cluster) -> Result<Vec<Quota>, ClientError> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use vltava_client::{Settings, testing};
-    use vltava_protocol::wire::api_key::ApiKey;
-    use vltava_protocol::wire::messages::find_coordinator::{
-        FindCoordinatorRequest, FindCoordinatorResponse,
-    };
-    use vltava_protocol::wire::messages::metadata::{
-        MetadataRequest, MetadataResponse, MetadataResponsePartition,
-    };
-
-    #[tokio::test]
-    async fn groups_without_a_coordinator_stay_in_the_backup() {
-        let mut leaders = vec![1, -1];
-        let versions = [(ApiKey::Metadata, 9)];
-        let address = testing::serve(&versions, move |asked| {
-            let leader_id = leaders.pop().unwrap_or(1);
-            let partition = MetadataResponsePartition { leader_id, ..Default::default() };
-            let topic = MetadataResponseTopic {
-                name: Some(OFFSETS_TOPIC.to_owned()),
-                partitions: vec![partition],
-                ..Default::default()
-            };
-            let answer = MetadataResponse { topics: vec![topic], ..Default::default() };
-            asked.answer::<MetadataRequest>(&answer)
-        });
-        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
-        assert!(await_coordinators(&mut cluster).await.is_err());
-        assert!(await_coordinators(&mut cluster).await.is_ok());
-
-        let at = |offset| vec![Position { offset, ..Position::default() }];
-        let mut groups = Groups::from([("a".to_owned(), at(2))]);
-        let before = Groups::from([("a".to_owned(), at(1)), ("b".to_owned(), at(1))]);
-        add_unlisted_groups(&mut groups, &before);
-        assert_eq!(groups, Groups::from([("a".to_owned(), at(2)), ("b".to_owned(), at(1))]));
-    }
-
-    #[tokio::test]
-    async fn a_group_is_gone_only_if_its_coordinator_says_so() {
-        let address = testing::serve(&[(ApiKey::FindCoordinator, 3)], |asked| {
-            let error_code = ErrorCode::CoordinatorNotAvailable.code();
-            let answer = FindCoordinatorResponse { error_code, ..Default::default() };
-            asked.answer::<FindCoordinatorRequest>(&answer)
-        });
-        let mut cluster = Cluster::new(&address.await, Settings::default(), Duration::ZERO);
-        let before = Groups::from([("a".to_owned(), Vec::new())]);
-        assert!(look_for_unlisted(&mut cluster, &before, &before).await.is_ok());
-        assert!(look_for_unlisted(&mut cluster, &Groups::new(), &before).await.is_err());
-    }
 
     #[test]
     fn one_topic_does_not_stop_the_others() {

@@ -168,8 +168,11 @@ fn a_mirrored_id_counts_only_if_the_source_means_the_same() {
     compare(&source, &mut rig);
     assert_eq!(both(&rig, Some(Progress::Syncing)), [Changed, Withheld]);
     assert_eq!(both(&rig, Some(Progress::Stopped)), [Changed, Withheld]);
+    let uncopied = |rig: &Rig, name: &str| rig.registry.state.uncopied(&|it| it == name).len();
+    assert_eq!(uncopied(&rig, "t-value"), 0);
     source.add("t-value", &person(&["s", "a"]));
     compare(&source, &mut rig);
+    assert_eq!([uncopied(&rig, "t-value"), uncopied(&rig, "u-value")], [1, 0]);
     assert_eq!(both(&rig, Some(Progress::Complete)), [Changed, Withheld]);
     // A version with tags that has not arrived holds all others back.
     source.add("t-value", &person(&["s", "a!"]));
