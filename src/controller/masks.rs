@@ -14,7 +14,7 @@ use vltava_metadata::configs::ConfigMap;
 use vltava_metadata::masks::{
     self, ALL_BUT_KEYS, EXCEPT, KEY_TAG, MASKED_TAGS, PSEUDONYM_TAGS, SECRET, listed, tags_in,
 };
-use vltava_metadata::{own_settings, support};
+use vltava_metadata::{own_settings, support, undo};
 use vltava_protocol::acl::tag_resource;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Uuid, list_items};
@@ -59,8 +59,28 @@ pub(crate) fn check_change(
     let adds_tag = tags_in(&after).any(|tag| tags_in(&before).all(|old_tag| old_tag != tag));
     if adds_tag {
         check_new(image, config, topic, &after)?;
+        check_restored_copies(image, topic, &after)?;
     }
     Ok(records)
+}
+
+/// Refuses to mask `topic` while an undo has left its records in clear in another topic. The tags of
+/// its schemas do not count under that name, so the copy must list what its readers get.
+fn check_restored_copies(image: &Image, topic: &str, settings: &ConfigMap) -> Result<(), ApiError> {
+    let is_covered = |copy: &String| {
+        masks::settings_of(image, copy).is_some_and(|own| {
+            let has_all_tags = tags_in(settings).all(|tag| tags_in(own).any(|its| its == tag));
+            has_all_tags && !listed(own, EXCEPT).is_empty()
+        })
+    };
+    let copies = undo::restored_copies(image, topic);
+    let Some(copy) = copies.into_iter().find(|copy| !is_covered(copy)) else { return Ok(()) };
+
+    let why = format!(
+        "An undo has put records of '{topic}' into '{copy}', where they would stay in clear. First \
+         delete '{copy}', or give it the same {MASKED_TAGS} and {EXCEPT}=none."
+    );
+    Err(ApiError::new(ErrorCode::InvalidConfig, why))
 }
 
 /// The refusal to remove [`KEY_TAG`] from a topic with these `settings`.

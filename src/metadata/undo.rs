@@ -193,3 +193,27 @@ pub fn applying<'a>(limits: &'a Limits, image: &Image, topic: &str, node: &str) 
         _ => Vec::new(),
     }
 }
+
+/// The existing topics that an undo has filled with records of a topic `name`, also by way of each other.
+pub fn restored_copies(image: &Image, name: &str) -> BTreeSet<String> {
+    let mut restorations = Vec::new();
+    for (key, act) in acts(image, "source") {
+        if let Change::Restored(copy, source) = act.change
+            && let Some(id) = image.topics.id(&copy)
+            && former_ids(image, &copy, id).into_iter().chain([id]).any(|id| source_key(id) == *key)
+        {
+            restorations.push((source.topic, copy));
+        }
+    }
+
+    let mut copies = BTreeSet::new();
+    let mut origins = vec![name];
+    while let Some(origin) = origins.pop() {
+        for (from, copy) in &restorations {
+            if from == origin && copy != name && copies.insert(copy.clone()) {
+                origins.push(copy.as_str());
+            }
+        }
+    }
+    copies
+}

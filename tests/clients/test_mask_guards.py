@@ -61,6 +61,20 @@ def test_the_tags_of_a_deleted_topic_that_can_return_are_guarded(site: MaskedSit
     assert bob.call("DELETE", "/subjects/returns-value/versions/1?permanent=true").status == 403
 
 
+def test_a_later_mask_must_cover_the_records_that_an_undo_has_restored(site: MaskedSite) -> None:
+    site.run("topics", "--create", "--topic", "late", "--replica-assignment", "1")
+    site.topic("late").until_led_by(1)
+    site.put("late", [b"secret"])
+    site.topic("late").delete_records(1)
+    site.run("undo", "late", "--execute")
+
+    mask = ["configs", "--alter", "--bootstrap-server", site.address, "--add-config"]
+    refused = tool(*mask, "masked.tags=PII", "--topic", "late")
+    assert refused.returncode == 1 and "'late-restored'" in refused.stdout + refused.stderr, refused
+    assert tool(*mask, "masked.tags=PII,masked.except=none", "--topic", "late-restored").returncode == 0
+    assert tool(*mask, "masked.tags=PII", "--topic", "late").returncode == 0
+
+
 def test_a_reader_that_waits_for_a_schema_shows_in_the_status(site: MaskedSite) -> None:
     site.masked("strayed")
     highest = site.add_schema("strayed-value", TAGGED | {"doc": "This version gets a new id."})
