@@ -1,11 +1,12 @@
 """`vltava undo` says "Done" only for all that an act has taken, and a topic in use gets its name back."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, TopicPartition
 
 from drills.undo_drill import act, commit, committed, delete, run, running, undo
 from support import apache_kafka
@@ -70,6 +71,19 @@ def test_a_plan_names_the_share_groups_that_lose_their_positions(nodes: Cluster)
     assert f"lost their positions in {topic.name}: workers" in undo(nodes, topic.name, "--execute", code=1)
     assert beats(member_epoch=-1)
     assert "their positions do not return: workers" in undo(nodes, topic.name, "--execute")
+
+
+def test_a_plan_warns_of_a_consumer_that_keeps_its_own_position(nodes: Cluster) -> None:
+    topic = nodes.create([1], settings=KEPT).produce(0, 6)
+    delete(topic)
+    run(nodes, "topics", "--create", "--topic", topic.name)
+    topic.produce(10, 12)
+    with closing(nodes.consumer(client_id="loner")) as consumer:
+        consumer.assign([TopicPartition(topic.name, 0, 0)])
+        assert consumer.poll(60).value() == value(10)
+        assert "repeat restored records: loner" in undo(nodes, topic.name, "--execute", code=1)
+    until("it has stopped", lambda: tool("undo", "-b", nodes.address, topic.name, "--execute").returncode == 0)
+    assert topic.read() == values(0, 6)
 
 
 def test_the_same_command_again_does_not_repeat_the_mistake(nodes: Cluster) -> None:

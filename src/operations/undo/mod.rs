@@ -25,6 +25,7 @@ mod choosing;
 mod differences;
 mod plan;
 mod purge;
+mod readers;
 mod restore;
 mod share_groups;
 

@@ -171,6 +171,7 @@ impl Plan {
                 self.lines.push(format!(
                     "A topic {name} exists again. Move its records to {interim}, and have its consumers join again."
                 ));
+                self.name_lone_readers(cluster, name, lost.time).await;
                 // The deleted topic hides fields from some readers by `masked.tags`.
                 if lost.is_masked() {
                     self.doubts
