@@ -140,6 +140,8 @@ pub(super) struct Version {
     pub(super) id: i32,
     /// Whether the version is soft-deleted.
     pub(super) is_deleted: bool,
+    /// Whether a user who may see the masked fields has accepted what this version reveals.
+    pub(super) is_accepted: bool,
     /// The timestamp of the version's record.
     pub(super) timestamp: i64,
     pub(super) guid: Hash,
@@ -161,6 +163,7 @@ impl Version {
             number,
             id,
             is_deleted: false,
+            is_accepted: false,
             timestamp: 0,
             guid: content.guid(),
             stored_hash: None,

@@ -26,8 +26,12 @@ fn list<'a>(fields: impl IntoIterator<Item = &'a String>) -> String {
 ///
 /// A masked field that is dropped while a clear field with another name is added is only a
 /// suspicion: the schemas cannot tell a renaming from a removal beside an addition. So that is
-/// reported only while `after` is the latest version.
-pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Option<String> {
+/// reported only with `suspects_renaming`.
+pub(super) fn revealed(
+    before: &Listing,
+    after: &Listing,
+    suspects_renaming: bool,
+) -> Option<String> {
     let mut newly_masked = Vec::from_iter(
         after.tagged.difference(&before.tagged).filter(|field| !before.clear.contains(*field)),
     );
@@ -59,7 +63,7 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
     let added: Vec<_> =
         added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))).collect();
     let may_be_renamed = no_longer_masked.len() > newly_masked.len() && !added.is_empty();
-    if !is_latest || !may_be_renamed {
+    if !suspects_renaming || !may_be_renamed {
         return None;
     }
     Some(format!(
@@ -68,6 +72,10 @@ pub(super) fn revealed(before: &Listing, after: &Listing, is_latest: bool) -> Op
         list(added)
     ))
 }
+
+/// Tells how to end the wait at the records of a version that may reveal a masked field.
+pub(super) const WAIT_REMEDY: &str =
+    "tag the field, or register the same schema again with --accept-mask-changes";
 
 /// The reason why the stored records of a version lose fields that they kept when it was the latest.
 pub(super) fn emptied(then: &Listing, now: &Listing) -> Option<String> {

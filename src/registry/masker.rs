@@ -78,6 +78,8 @@ struct Meaning {
     prefix: Vec<u8>,
     /// The plans under the topic's subjects.
     own_plans: Plans,
+    /// The reason why the reader must wait although there are such plans.
+    hold: Option<String>,
     /// Whether a newer state might have such plans.
     may_be_in_newer_state: bool,
     /// For an id that only other subjects have, their plans. They can prove that data are secret, but not harmless.
@@ -113,6 +115,7 @@ impl MeaningCache<'_> {
             Ok((prefix, version)) => Meaning {
                 prefix,
                 own_plans: side.plans(frame.id, version),
+                hold: side.hold(version),
                 may_be_in_newer_state: false,
                 foreign_plans: None,
             },
@@ -139,6 +142,7 @@ impl MeaningCache<'_> {
                 Meaning {
                     prefix,
                     own_plans: Err(unusable(why)),
+                    hold: None,
                     may_be_in_newer_state,
                     // The plans of other subjects that have the id are compiled when needed.
                     foreign_plans: Some(OnceCell::new()),
@@ -277,6 +281,9 @@ impl<'a> Masker<'a> {
     pub fn value(&mut self, header: Option<&[u8]>, data: &[u8], out: &mut Vec<u8>) -> Masked {
         let Some(frame) = frame(header, data) else { return self.empty("it names no schema") };
         let index = self.values.position(&frame, header.unwrap_or(data));
+        if let Some(why) = self.values.meanings[index].hold.clone() {
+            return self.withhold(why);
+        }
         let mut plans = match &self.values.meanings[index].own_plans {
             Ok(plans) => plans.as_slice(),
             Err(unusable) => {
@@ -393,7 +400,7 @@ impl<'a> Masker<'a> {
     ///
     /// 1. A key without a usable schema id is hidden if the topic's subject for keys has a hidden
     ///    field.
-    /// 2. If the key's schema may still arrive, the reader must wait.
+    /// 2. If the key's schema may still arrive, or may reveal a masked field, the reader must wait.
     /// 3. A key whose id the topic's subjects lack is hidden if the subject for keys has a hidden
     ///    field.
     /// 4. Otherwise the plans of the id decide, and those of a second id in front of the data.
@@ -419,6 +426,10 @@ impl<'a> Masker<'a> {
         }
 
         let meaning = self.keys.get(&frame, header.unwrap_or(data));
+        if let Some(why) = &meaning.hold {
+            self.withhold(why.clone());
+            return true;
+        }
         // Make the reader wait if the key's schema may still arrive. A wait for a mirror's schema
         // sync always ends, so during the sync it is enough that the key looks as if it had an id.
         let is_syncing = side.origin.is_some_and(|origin| origin.progress == Progress::Syncing);

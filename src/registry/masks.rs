@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::content::Version;
 use crate::parsing::stored_references;
-use crate::relatives;
 use crate::scope::Scope;
 use crate::state::State;
+use crate::{flaws, relatives};
 use vltava_schemas::Format;
 use vltava_schemas::masking::{Approval, Hidden, Listing, Plan, Source, Tagging};
 
@@ -60,8 +60,13 @@ pub(super) struct Family {
     subjects: BTreeMap<String, Versions>,
     /// The tags of all versions, which are parsed on first use.
     analysis: OnceLock<Result<Analysis, String>>,
+    /// The versions that may reveal a masked field, found on first use.
+    revelations: OnceLock<Revelations>,
     bytes: AtomicUsize,
 }
+
+/// What a version may reveal, by its subject and number.
+type Revelations = BTreeMap<(Arc<str>, i32), String>;
 
 /// The hidden fields of a family's versions.
 struct Analysis {
@@ -187,7 +192,17 @@ impl Family {
             let versions = state.version_list(&subject).cloned();
             subjects.insert(subject, versions);
         }
-        Self { key, subjects, analysis: OnceLock::new(), bytes: bytes.into() }
+        Self::new(key, subjects, bytes)
+    }
+
+    fn new(key: Key, subjects: BTreeMap<String, Versions>, bytes: usize) -> Self {
+        Self {
+            key,
+            subjects,
+            analysis: OnceLock::new(),
+            revelations: OnceLock::new(),
+            bytes: bytes.into(),
+        }
     }
 
     fn is_current(&self, state: &State) -> bool {
@@ -215,7 +230,7 @@ impl Family {
         if let Some(Some(list)) = subjects.get_mut(&*version.subject) {
             Arc::make_mut(list).retain(|other| other.number <= version.number);
         }
-        Self { key: self.key.clone(), subjects, analysis: OnceLock::new(), bytes: 0.into() }
+        Self::new(self.key.clone(), subjects, 0)
     }
 
     /// The name of a subject in a [`Source`]. The record's own subjects all get the empty name, so
@@ -350,6 +365,42 @@ impl Family {
             .map_err(|error| format!("its schema cannot be masked: {error}"))?;
         self.bytes.fetch_add(plan.bytes(), Ordering::Relaxed);
         Ok(Arc::new(plan))
+    }
+
+    /// Returns how `version` may show a field that an earlier version masks, unless somebody has
+    /// accepted that. A registration is refused for this reason, but a version can also be
+    /// imported, mirrored, or older than the mask.
+    pub(super) fn revelation(&self, state: &State, version: &Version) -> Option<&str> {
+        let revelations = self.revelations.get_or_init(|| self.find_revelations(state));
+        revelations.get(&(version.subject.clone(), version.number)).map(String::as_str)
+    }
+
+    /// Compares each version of the records' subjects with the last one before it that reveals
+    /// nothing. So a revealed field does not become harmless by staying for a second version.
+    fn find_revelations(&self, state: &State) -> Revelations {
+        let mut revelations = Revelations::new();
+        // A list of approved fields hides a new field anyway.
+        if self.key.approval != Approval::All || !self.may_hide(state) {
+            return revelations;
+        }
+
+        let histories = self.key.subjects.iter().map(|subject| state.versions(subject));
+        for versions in histories.filter(|versions| versions.len() > 1) {
+            let mut harmless: Option<Listing> = None;
+            for version in versions {
+                let Ok(listing) = self.list(state, version) else { continue };
+                let before = harmless.as_ref().filter(|_| !version.is_accepted);
+                let suspects_renaming = true;
+                match before.and_then(|before| flaws::revealed(before, &listing, suspects_renaming))
+                {
+                    Some(why) => {
+                        revelations.insert((version.subject.clone(), version.number), why);
+                    }
+                    None => harmless = Some(listing),
+                }
+            }
+        }
+        revelations
     }
 
     /// The fields that the plan of a version hides.

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use crate::content::{AVRO, Version};
 use crate::masker::MaskedTopic;
 use crate::masks::{Family, Masks, Unusable};
-use crate::names;
 use crate::relatives::names_record;
 use crate::sources::Comparison;
 use crate::state::State;
 use crate::validator::{Strategy, Validator};
+use crate::{flaws, names};
 use vltava_schemas::framing::{Frame, SchemaId};
 use vltava_schemas::masking::{Approval, Plan};
 
@@ -262,6 +262,18 @@ impl<'a> Side<'a> {
             self.masks.trim();
         }
         plans
+    }
+
+    /// Returns why the reader must wait at the records of `version`, if that may reveal a masked
+    /// field.
+    pub(super) fn hold(&self, version: &'a Version) -> Option<String> {
+        let family = self.family(&self.meanings(version));
+        family.revelation(self.state, version)?;
+        let Version { subject, number, .. } = version;
+        Some(format!(
+            "version {number} of '{subject}' may reveal a masked field (see vltava schemas masks): {}",
+            flaws::WAIT_REMEDY
+        ))
     }
 
     /// The latest comparison of this registry with that of the records' source cluster.

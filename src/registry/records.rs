@@ -21,6 +21,8 @@ use crate::names;
 const IDS_OF: &str = "highestIdOf";
 /// The field of a NOOP key that names the cluster with whose registry this one was compared.
 const COMPARED_WITH: &str = "comparedWith";
+/// The field of a SCHEMA value that has [`Version::is_accepted`]. Other registries ignore it.
+const ACCEPTED: &str = "maskChangesAccepted";
 
 /// A record to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +124,7 @@ pub(super) fn read_version(
     let stored = stored_hash.as_ref().and_then(|text| STANDARD.decode(text).ok()?.try_into().ok());
     Ok(Version {
         is_deleted: json::flag(value, "deleted")?.unwrap_or(false),
+        is_accepted: json::flag(value, ACCEPTED)?.unwrap_or(false),
         timestamp,
         guid: stored.unwrap_or(version.guid),
         stored_hash,
@@ -138,6 +141,9 @@ pub(super) fn version_value(version: &Version) -> Value {
     json::put(&mut value, "md5", json!(version.stored_hash));
     version.content.write(&mut value, false);
     json::put(&mut value, "deleted", json!(version.is_deleted));
+    if version.is_accepted {
+        json::put(&mut value, ACCEPTED, json!(true));
+    }
     value.into()
 }
 

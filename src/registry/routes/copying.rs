@@ -213,7 +213,9 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     let number = records::required(&body, "version")?;
     // The record is not written yet, so it has no timestamp.
     let timestamp = 0;
-    let version = records::read_version(&subject, number, &body, timestamp)?;
+    let mut version = records::read_version(&subject, number, &body, timestamp)?;
+    // Only a sender who could accept what the version reveals can pass on the source's acceptance.
+    version.is_accepted = version.is_accepted && call.need_unmask(&subject).is_ok();
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
     }

@@ -19,6 +19,7 @@ use crate::masker::MaskedTopic;
 use crate::masks::{Family, Masks, Unusable};
 use crate::parsing::parse_stored;
 use crate::readings::{Origin, Progress, Side};
+use crate::records::{Key, version_value};
 use crate::scope::Scope;
 use crate::validator::Strategy;
 use crate::{flaws, names};
@@ -75,6 +76,29 @@ pub(super) fn list(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     Ok(json!({"topic": name, "tags": masks.0, "versions": rows, "problems": problems}))
 }
 
+fn need_right_to_insist(call: &Call<'_>, subject: &str) -> Result<(), Fault> {
+    call.need(Need::Configure, subject)?;
+    call.need_unmask(subject)
+}
+
+/// Whether the request accepts what a version of `subject` reveals, and its user may do so.
+pub(super) fn accepts(call: &Call<'_>, subject: &str) -> bool {
+    call.target.flag(INSIST) && need_right_to_insist(call, subject).is_ok()
+}
+
+/// Stores that the request accepts what `version` reveals, if it does. The version exists already,
+/// so this works in every mode: a mirror's read-only registry needs it most.
+pub(super) fn accept_existing(call: &mut Call<'_>, version: &Version) -> Result<(), Fault> {
+    let subject = &version.subject;
+    if version.is_accepted || !call.target.flag(INSIST) {
+        return Ok(());
+    }
+    need_right_to_insist(call, subject)?;
+    let accepted = Version { is_accepted: true, ..version.clone() };
+    call.write(&Key::Schema(subject.clone(), version.number), Some(version_value(&accepted)));
+    Ok(())
+}
+
 /// Refuses a registration under `subject` if it would give the masks of any topic a new flaw. The
 /// new version is still only in `call.records`, which are about to be written to the registry's
 /// topic. A user who may see the masked fields can skip this check with the query parameter
@@ -88,8 +112,7 @@ pub(super) fn check_registration(call: &Call<'_>, subject: &str) -> Result<(), F
         return Ok(());
     }
     if call.target.flag(INSIST) {
-        call.need(Need::Configure, subject)?;
-        return call.need_unmask(subject);
+        return need_right_to_insist(call, subject);
     }
 
     // Compare each topic's flaws in the state after the call with those before it.
@@ -225,6 +248,11 @@ impl Report {
 
         let label = format!("Version {} of '{}'", version.number, version.subject);
         self.add_mirror_problems(side, version, &family, &label);
+        if family.revelation(side.state, version).is_some() {
+            let remedy = flaws::WAIT_REMEDY;
+            self.problems
+                .insert(format!("{label}: its records are held back. To go on, {remedy}."));
+        }
 
         let mut add_flaw = |why: String| {
             self.flaws.insert((version.subject.to_string(), format!("{label}: {why}.")))
@@ -301,7 +329,9 @@ fn find_flaws(
     // Does this version show in clear a field that the previous one masks?
     let latest = side.state.live(&version.subject).next_back();
     let is_latest = latest.is_some_and(|latest| latest.number == version.number);
-    if let Some(previous) = previous
+    if let Some(why) = family.revelation(side.state, version) {
+        reasons.push(why.to_owned());
+    } else if let Some(previous) = previous
         && !version.is_deleted
     {
         reasons.extend(flaws::revealed(previous, listing, is_latest));

@@ -222,6 +222,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         let draft =
             Draft::new(call.scope, &subject, sent.content.clone(), lenient(call, &settings))?;
         if let Some(version) = draft.find(call.scope, &candidates) {
+            masking::accept_existing(call, version)?;
             return show(call, version);
         }
     }
@@ -233,6 +234,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         Err(fault) => return check_mode(call, &subject, &sent).and(Err(fault)),
     };
     if let Some(version) = draft.find(call.scope, &candidates) {
+        masking::accept_existing(call, version)?;
         return show(call, version);
     }
 
@@ -249,10 +251,12 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     }
 
     let id = choose_id(call, &subject, &sent, &draft)?;
-    let version = Version::new(subject.into(), number, id, draft.content);
+    let is_accepted = masking::accepts(call, &subject);
+    let version =
+        Version { is_accepted, ..Version::new(subject.into(), number, id, draft.content) };
     add(call, &version)?;
     // An import is not refused for the sake of masking: it copies what another registry has
-    // accepted, and records with its ids exist already.
+    // accepted, and records with its ids exist already. If it reveals a field, readers wait at them.
     if !mode.imports() {
         masking::check_registration(call, &version.subject)?;
     }

@@ -51,7 +51,9 @@ impl History {
         if let Some((_, answer)) = self.latest.get(&subject).filter(|(last, _)| *last == body) {
             return Some(answer.clone());
         }
-        let answer = self.registry.register(&subject, &body);
+        // Without the acceptance, the records of a version that drops a tagged field would only wait.
+        let line = format!("POST /subjects/{subject}/versions?acceptMaskChanges=true");
+        let answer = self.registry.with(&line, &body);
         if answer["error_code"] == 409 {
             return None;
         }

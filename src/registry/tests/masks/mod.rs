@@ -23,8 +23,10 @@ impl Rig {
         Self { registry, masks: Masks::default(), strategy: Strategy::Topic, details: None }
     }
 
+    /// Registers a version, and accepts what it reveals.
     fn add(&mut self, subject: &str, body: &Value) -> u8 {
-        let added = self.registry.register(subject, body);
+        let line = format!("POST /subjects/{subject}/versions?acceptMaskChanges=true");
+        let added = self.registry.with(&line, body);
         added["id"].as_u64().unwrap_or_else(|| panic!("{added}")) as u8
     }
 

@@ -184,6 +184,60 @@ fn a_mirrored_id_counts_only_if_the_source_means_the_same() {
     assert_eq!(both(&rig, Some(Progress::Stopped)), [Changed; 2]);
 }
 
+#[test]
+fn an_imported_version_that_may_reveal_a_field_holds_the_reader_back() {
+    use Masked::{Changed, Same, Withheld};
+    let all = |rig: &Rig| [1, 2, 3].map(|id| outcome(rig, id, None));
+    let imported = || {
+        let mut rig = Rig::new();
+        rig.registry.with("PUT /mode", &json!({"mode": "IMPORT"}));
+        for (id, fields) in [(1, ["a", "ssn!"]), (2, ["a", "number"]), (3, ["b", "number"])] {
+            let body = and(person(&fields), "id", json!(id));
+            assert_eq!(rig.registry.register("t-value", &body)["id"], id);
+        }
+        rig.registry.with("PUT /mode", &json!({"mode": "READONLY"}));
+        assert_eq!(all(&rig), [Changed, Withheld, Withheld]);
+        rig
+    };
+
+    let mut rig = imported();
+    let problems = ask_without_tags(&rig, "GET", "/masks/t")["problems"].to_string();
+    assert!(problems.contains("Version 2 of 't-value': its records are held back"), "{problems}");
+    assert!(problems.contains("drops the masked P.ssn, and adds P.number in"), "{problems}");
+    rig.add(":.tags:t-value", &person(&["number!"]));
+    assert_eq!(all(&rig), [Changed; 3]);
+
+    // Only a user with the tags can accept the version. That lasts, and a mirror copies it.
+    let mut rig = imported();
+    let second = person(&["a", "number"]);
+    let target = "/subjects/t-value/versions?acceptMaskChanges=true";
+    let request = Request::new("POST", target, second.to_string().into_bytes());
+    let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX, departure: None };
+    let refused = answer(&rig.registry.state, setup, &WithoutTags, &request);
+    assert!(refused.answer.status == 403 && refused.records.is_empty(), "{refused:?}");
+    assert_eq!(rig.add("t-value", &second), 2);
+    rig.registry.compact_and_restart();
+    assert_eq!(all(&rig), [Changed, Same, Same]);
+    let mut mirror = Rig::new();
+    let empty = mirror.registry.state.clone();
+    for (_, request) in rig.registry.state.copies_for(&empty) {
+        mirror.registry.send(&request.unwrap().unwrap());
+    }
+    assert_eq!(all(&mirror), [Changed, Same, Same]);
+}
+
+#[test]
+fn a_renaming_that_is_older_than_the_mask_holds_back_keys_too() {
+    let mut rig = Rig::new();
+    for name in ["ssn!", "number"] {
+        rig.registry.register("t-key", &person(&[name]));
+    }
+    rig.with(|masker| {
+        assert!(masker.key_is_hidden(None, &framed(2, b"\x02x")));
+        assert!(masker.doubt().is_some_and(|why| why.contains("version 2 of 't-key'")));
+    });
+}
+
 fn ask_without_tags(rig: &Rig, method: &str, target: &str) -> Value {
     let setup = Setup { cluster_id: "c", level: "NONE", bytes_max: usize::MAX, departure: None };
     let outcome =
