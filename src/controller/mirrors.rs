@@ -203,6 +203,11 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
 
     let mut after = before.clone();
     let mut records = Vec::new();
+    // The source does not know of a stop, and would go on taking writes. If asked for, note that its
+    // topic is to be fenced afterwards. That makes no sense for a topic with another name, which
+    // does not take the place of its source.
+    let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
+    let fence_due = fences.then_some(Handover::FenceDue);
     // A switch that is bringing the clients to this cluster needs the mirror to keep running.
     let switch = switches::arriving(image, &before.link);
     match (action, before.phase) {
@@ -214,20 +219,20 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         ("pause", Mirroring | Paused) => after.phase = Paused,
         ("resume", Mirroring | Paused | Draining) => {
             after.phase = Mirroring;
+            after.handover = None;
             // During a drain, each partition stores the position at which it stops. The drain is
             // called off, so these positions no longer apply.
             records =
                 change_partition_states(image, topic, |stored| Stored { stop: None, ..stored });
         }
-        ("stop", Mirroring | Paused | Draining) => after.phase = Draining,
+        ("stop", Mirroring | Paused | Draining) => {
+            after.phase = Draining;
+            after.handover = fence_due;
+        }
         // A failover: stop without waiting for the source, which may be unreachable.
         ("stop-now", Mirroring | Paused | Draining) => {
             after.phase = Sealing;
-            // The source does not know of the failover, and would go on taking writes. If asked
-            // for, note that its topic is to be fenced later. That makes no sense for a topic with
-            // another name, which does not take the place of its source.
-            let fences = is_on(entry_of(resource, FENCE)) && before.source_name.is_none();
-            after.handover = fences.then_some(Handover::FenceDue);
+            after.handover = fence_due;
             // A failover also ends a switch that is under way, without the other cluster.
             if let Some((peer, switch)) = switch {
                 records.push(crate::switches::abandon_switch(peer, switch));

@@ -30,13 +30,18 @@ use vltava_protocol::mirrors::state::{Mirror, Phase, Stop, plain_reason};
 use vltava_protocol::mirrors::{ACTION, entry_of, resource_with};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
-use vltava_protocol::wire::messages::metadata::MetadataResponse;
+use vltava_protocol::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse,
+};
 use vltava_requests::api::context::Context;
 
 /// The shortest interval between two checks of a link's topics.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The longest wait for a change of the metadata between two checks.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The time that each broker of the source has to confirm the leaders.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 
 /// The end offsets of partitions at the source.
 type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError>;
@@ -230,6 +235,9 @@ async fn check_topics(
 
     // Reads the source's end offsets again: they may have moved during the sync.
     let ends = source_ends(source, caught_up.iter().copied()).await;
+    if !caught_up.is_empty() {
+        Box::pin(confirm_leaders(source, &metadata, &caught_up)).await?;
+    }
     for topic in caught_up {
         match next_step(&metadata, &ends, topic) {
             Ok(report) => reports.extend(report),
@@ -238,6 +246,49 @@ async fn check_topics(
     }
     leading::send_reports(context, reports).await;
     outcome
+}
+
+/// Fails unless every broker of the source agrees with `metadata` on the leaders of `topics`. A leader that
+/// is cut off from its cluster reports an old end offset, but the other brokers know its successor.
+async fn confirm_leaders(
+    source: &mut Cluster,
+    metadata: &MetadataResponse,
+    topics: &[&Topic],
+) -> Result<(), String> {
+    let asked = topics.iter().map(|topic| MetadataRequestTopic {
+        name: Some(topic.source_name().to_owned()),
+        ..Default::default()
+    });
+    let request = MetadataRequest {
+        topics: Some(asked.collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+
+    let ids: Vec<_> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
+    for (id, answer) in source.ask_each(&ids, &request, CONFIRMATION_MAX).await {
+        let answer = answer.map_err(|error| format!("The source's broker {id}: {error}"))?;
+        if !has_same_leaders(&answer, metadata) {
+            return Err(format!("The source's broker {id} knows other leaders than the rest."));
+        }
+    }
+    Ok(())
+}
+
+/// Whether each partition in `answer` has the leader that it has in `known`.
+fn has_same_leaders(answer: &MetadataResponse, known: &MetadataResponse) -> bool {
+    let leaders = |metadata: &MetadataResponse| {
+        let mut leaders = BTreeMap::new();
+        for topic in &metadata.topics {
+            for partition in &topic.partitions {
+                leaders
+                    .insert((topic.name.clone(), partition.partition_index), partition.leader_id);
+            }
+        }
+        leaders
+    };
+    let known = leaders(known);
+    leaders(answer).iter().all(|(partition, leader)| known.get(partition) == Some(leader))
 }
 
 /// Sends the controller reports about `topics`. Refusals to add partitions show in the link's sync status.
@@ -318,4 +369,23 @@ fn next_step(
     // report if the partitions have stopped at other offsets meanwhile.
     let sum = source_ends.into_iter().fold(0, i64::wrapping_add);
     Ok(Some(topic.report("seal", Some(("ends", sum.to_string())))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_protocol::wire::messages::metadata::{
+        MetadataResponsePartition, MetadataResponseTopic,
+    };
+
+    #[test]
+    fn a_broker_that_knows_another_leader_confirms_no_stop() {
+        let led_by = |leader_id| {
+            let partitions = vec![MetadataResponsePartition { leader_id, ..Default::default() }];
+            let topics = vec![MetadataResponseTopic { partitions, ..Default::default() }];
+            MetadataResponse { topics, ..Default::default() }
+        };
+        assert!(has_same_leaders(&led_by(1), &led_by(1)));
+        assert!(!has_same_leaders(&led_by(2), &led_by(1)));
+    }
 }

@@ -11,6 +11,7 @@ use crate::holding::why_misread;
 use crate::link_sync::schemas::{self, Lacking, Reading};
 use crate::source::{Opened, Plan, refused, source_error};
 use crate::topic_settings::{self, Answer, Extent, Rules, Theirs, storage_kind};
+use vltava_client::admin::acls;
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::mirrors::questions;
 use vltava_client::{ClientError, Cluster, identity};
@@ -20,13 +21,13 @@ use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::error::ApiError;
+use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{
-    ACCEPT_CONFLICTS, Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED,
+    ACCEPT_CONFLICTS, ACCEPT_MASKED, ACCEPT_OPEN, Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED,
 };
 use vltava_protocol::mirrors::questions::{BucketQuestion, fingerprint};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
-use vltava_protocol::types::is_topic_of_nodes;
+use vltava_protocol::types::{is_topic_of_nodes, list_items};
 use vltava_registry::Misread;
 use vltava_requests::api::context::Context;
 
@@ -40,6 +41,7 @@ use vltava_requests::api::context::Context;
 /// - its name under the link's prefix would make a second or a circular copy;
 /// - its records are in object storage at the source, and the link does not allow that;
 /// - its masked fields would not be hidden here from the first record on;
+/// - it would lose the protection of the source's authorizer, or arrive without its masked fields;
 /// - its schema ids mean other schemas here; or
 /// - it is new here, is encrypted at the source, and would not be encrypted here.
 pub(super) async fn plan_all(
@@ -77,11 +79,15 @@ pub(super) async fn plan_all(
 
     let may_share_bucket = may_share_bucket(context, &mut opened.source, &source_settings).await;
 
+    let is_exposed = Box::pin(would_expose(context, &mut opened)).await;
+
     let mut plans = Vec::new();
     for &(name, _) in names {
         let planned = opened.plan(context, image, name).await;
+        let source_name = opened.names.get(name).cloned().unwrap_or_default();
+        let settings = source_settings.topics.get(&source_name);
+        let access = Box::pin(check_access(&mut opened, &source_name, settings, is_exposed)).await;
         plans.push(planned.and_then(|mut plan| {
-            let source_name = plan.mirror.name_at_source(name).to_owned();
             // The source's own mirror state of the topic, if it has itself copied it from another cluster.
             let upstream = source_mirrors.get(&source_name);
             check_renaming(context, &opened.link, name, &plan.mirror, &local_names, upstream)?;
@@ -99,12 +105,14 @@ pub(super) async fn plan_all(
             if rules.copies_masks(&theirs) {
                 let incomplete = lacking.as_ref().map(|lacking| &lacking.incomplete);
                 check_masks(name, &theirs, config.has_authorizer(), incomplete)?;
+                check_upstream(&source_name, &theirs, &lacking)?;
             }
             // Generation 0 means that neither topic has been a mirror before. The way back of a switch
             // must not be refused, and `holding` keeps its records back instead.
             if plan.mirror.generation == 0 && !mirrors::is_mirrored(image, name) {
                 check_conflicts(name, &theirs, &opened.link, &lacking)?;
                 check_misread(name, &misread)?;
+                access?;
             }
 
             if image.topics.id(name).is_some() {
@@ -137,6 +145,66 @@ pub(super) async fn plan_all(
         }));
     }
     Ok(plans)
+}
+
+/// Whether the source has an authorizer and this cluster has none, and the link does not accept that.
+async fn would_expose(context: &Context, opened: &mut Opened) -> bool {
+    if context.config.load().has_authorizer() || opened.link.is_on(ACCEPT_OPEN) {
+        return false;
+    }
+    match acls::all(&mut opened.source).await {
+        Ok(Some(_)) => true,
+        Ok(None) => matches!(acls::has_policy(&mut opened.source).await, Ok(true)),
+        Err(error) => error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
+    }
+}
+
+/// Refuses the source's topic `name` if every client could read it here (`is_exposed`), or if a standby
+/// would get blanks for its masked fields. `theirs` are its settings.
+async fn check_access(
+    opened: &mut Opened,
+    name: &str,
+    theirs: Option<&Result<Theirs, ClientError>>,
+    is_exposed: bool,
+) -> Result<(), ApiError> {
+    if is_exposed {
+        return Err(refused(format!(
+            "An authorizer protects '{name}' at the source, and this cluster has none, so every client could read it. \
+             Set authorizer.class.name here, or {ACCEPT_OPEN}=true on the cluster mirror."
+        )));
+    }
+
+    // A copy with a prefix never takes the place of its source.
+    let tags = theirs.and_then(|theirs| theirs.as_ref().ok()?.get(MASKED_TAGS));
+    let tags = list_items(tags.map_or("", |setting| setting.value.as_str()));
+    if tags.clone().next().is_none()
+        || opened.link.prefix().is_some()
+        || opened.link.is_on(ACCEPT_MASKED)
+        || acls::may_see_tags(&mut opened.source, name, tags).await.map_err(source_error)?
+    {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "The source masks fields of '{name}' for the link's user, so a failover would lose them. Give that user Read \
+         on /tags/TAG/{name} at the source, or set {ACCEPT_MASKED}=true on the cluster mirror."
+    )))
+}
+
+/// Refuses a masked topic whose schemas the source has itself failed to copy from another cluster. Only
+/// the source knows which of its ids are in doubt, so the wrong fields could be masked here.
+fn check_upstream(
+    name: &str,
+    theirs: &Theirs,
+    lacking: &Result<Lacking, String>,
+) -> Result<(), ApiError> {
+    let mut in_doubt = lacking.iter().flat_map(|lacking| &lacking.in_doubt);
+    match in_doubt.find(|subject| uses_subject(name, theirs, subject)) {
+        Some(subject) => Err(refused(format!(
+            "The source has mirrored '{name}' itself, and its schemas of '{subject}' differ from the original ones. \
+             Resolve that at the source first."
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Finds which of the source's schemas this cluster lacks, if masks or the link need them, and which

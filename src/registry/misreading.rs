@@ -47,6 +47,21 @@ impl State {
         self.all().any(|version| version.context() == DEFAULT)
     }
 
+    /// The subjects in which this registry differs from the source of a mirror in a way that may
+    /// change masks: an id means another schema there, or a version with tags is missing here.
+    pub fn subjects_in_doubt(&self) -> BTreeSet<String> {
+        let missing = self.comparisons.values().flat_map(|comparison| &comparison.missing);
+        let in_doubt = missing.filter(|missing| {
+            let context = names::context_of(&missing.subject);
+            let is_taken = self
+                .with_id(missing.id)
+                .iter()
+                .any(|local| local.context() == context && !missing.matches(local));
+            (is_taken || missing.affects_others) && !missing.has_arrived(self)
+        });
+        in_doubt.map(|missing| missing.subject.clone()).collect()
+    }
+
     /// Finds the subjects of this registry, a source's, that readers of `other` would misread.
     /// `renamed_to` is the context into which a link has moved the source's default context. A
     /// reader that asks by the id alone does not look there.

@@ -199,7 +199,7 @@ def mirror_from(stage: Stage, site: Site) -> tuple[Site, Check]:
             other.make(kind)
         other.mirror("site", "--start", "--topics", kind)
         other.until_has(kind)
-        other.mirror("site", "--stop", "--topics", kind)
+        other.mirror("site", "--stop", "--no-fence", "--topics", kind)
         other.write(kind, [COUNT])
         other.until_has(kind, COUNT)
 
@@ -220,7 +220,7 @@ def destination_of_a_mirror(stage: Stage) -> Check:
             site.load(kind, stage.origin)
         site.mirror("source", "--start", "--topics", kind)
         site.until_has(kind)
-        site.mirror("source", "--stop", "--topics", kind)
+        site.mirror("source", "--stop", "--no-fence", "--topics", kind)
         takes_more(site, kind)
         assert kind != "encrypted" or not site.places_of(kind)
 
@@ -240,7 +240,7 @@ def way_back(stage: Stage) -> Check:
             site.until_has(kind)
             raise
         site.until_has(kind, COUNT)
-        site.mirror("other", "--stop", "--topics", kind)
+        site.mirror("other", "--stop", "--no-fence", "--topics", kind)
         site.write(kind, [COUNT + 1])
         site.until_has(kind, COUNT, COUNT + 1)
 

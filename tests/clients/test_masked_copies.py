@@ -72,15 +72,18 @@ def test_a_stop_waits_for_consent_although_no_fetcher_has_seen_a_masked_record(s
     east, west = sites
     east.masked("people")
     login = [f"{key}={value}" for key, value in east.properties("bob").items()]
+    login.append(consent := "mirror.accept.masked.records=true")
     west.add_schema("people-value", TAGGED)
     west.link("east", east, f"bootstrap.servers={east.user_address}", "mirror.sync.interval.ms=600000", *login)
     west.mirror("east", "--start", "--topics", "people")
+    west.mirror("east", "--alter", "--delete-config", "mirror.accept.masked.records")
+    until("the consent is gone", lambda: "accept.masked" not in west.mirror("east", "--list", "--json"))
     with pytest.raises(Refused, match="not all topics are writable"):
         west.mirror("east", "--stop", "--timeout", "1")
     until("the reason is shown", lambda: "set mirror.accept.masked.records=true" in west.mirror("east", "--describe"))
-    (more := west.directory / "more").write_text("mirror.accept.masked.records=true")
+    (more := west.directory / "more").write_text(consent)
     west.mirror("east", "--alter", "--mirror-config", str(more))
-    west.mirror("east", "--stop")
+    west.mirror("east", "--stop", "--no-fence")
 
 
 def test_a_restore_needs_the_tags(sites: Sites, tmp_path: Path) -> None:

@@ -402,12 +402,22 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
             except Refused:
                 return False
 
+        def is_refused_for_blanks() -> bool:
+            with pytest.raises(Refused) as refusal:
+                far.mirror("bob", "--start", "--topics", "stays")
+            return "a failover would lose them" in str(refusal.value)
+
+        until("the schemas have arrived", is_refused_for_blanks)
+        more.write_text("mirror.accept.masked.records=true")
+        far.mirror("bob", "--alter", "--mirror-config", str(more))
         for name in ("leaves", "stays"):
             until("the schemas have arrived", lambda name=name: starts("bob", name))  # type: ignore[misc]
             far.topic(name).until_offset(LATEST, 20)
             assert far.topic(name).read() == people(schema_id, 20, "")
             assert SECRET not in far.dumped(stored_records(far.servers[1].data / f"{name}-0"))
         assert not [file for file in far.servers[1].data.rglob("*.log") if SECRET.encode() in file.read_bytes()]
+        far.mirror("bob", "--alter", "--delete-config", "mirror.accept.masked.records")
+        until("the consent is gone", lambda: "accept.masked" not in far.mirror("bob", "--list", "--json"))
         assert "have arrived without their masked fields" in checked(far, site)
         until("the schemas have arrived", lambda: starts("ann", "whole"))
         far.topic("whole").until_offset(LATEST, 20)
@@ -418,8 +428,8 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
             far.mirror("bob", "--stop", "--topics", "leaves,stays")
         more.write_text("mirror.accept.masked.records=true")
         far.mirror("bob", "--alter", "--mirror-config", str(more))
-        assert "in stays-0 from offset 0 on" in far.mirror("bob", "--stop", "--topics", "leaves,stays")
-        assert "masked" not in far.mirror("ann", "--stop")
+        assert "in stays-0 from offset 0 on" in far.mirror("bob", "--stop", "--no-fence", "--topics", "leaves,stays")
+        assert "masked" not in far.mirror("ann", "--stop", "--no-fence")
         far.put("stays", [person(schema_id, 20)])
         site.put("leaves", people(schema_id, 4), keys="wxyz")
         site.link("far", far)

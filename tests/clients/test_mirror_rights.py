@@ -114,6 +114,11 @@ def test_the_copier_needs_the_rights_that_the_docs_name_and_no_others(tmp_path: 
         stage.until("the setting arrives", lambda: "7654321" in tool(destination, f"configs --describe {TOPIC}"))
         assert arrived() == (False, False, False)
 
+        # A graceful stop would leave the groups behind that the link cannot see.
+        assert subprocess.run(link.command("--stop", "--timeout", "1"), capture_output=True, check=False).returncode
+        stage.until("the stop waits", lambda: "may not describe all groups" in str(link.ask("--describe")))
+        link.ask("--resume")
+
         for cluster in (source, destination):
             cluster.create("prepared", 1)
         allow(source, "link", "--topic prepared", "Read", "DescribeConfigs")
@@ -134,5 +139,5 @@ def test_the_copier_needs_the_rights_that_the_docs_name_and_no_others(tmp_path: 
         stage.until("all arrives", lambda: all(arrived()))
 
         commit(source, 7)
-        assert link.stop("orders")["in_order"]
+        assert link.stop("orders", "--no-fence")["in_order"]
         assert destination.committed("readers", "orders", 1) == [7]

@@ -514,7 +514,9 @@ def test_a_mirror_waits_if_it_cannot_take_a_mask_that_its_source_gets_later(side
     east, west = sides
     unguarded = Region(east.stage, "unguarded").format().start()
     link = Link("open", east, unguarded).configure("--create", {"mirror.sync.interval.ms": 100})
-    link.start("orders")
+    assert "every client could read it" in run(*link.command("--start", "--topics", "orders")).stderr
+    link.configure("--alter", {"mirror.accept.open.access": "true"})
+    until("it starts", lambda: run(*link.command("--start", "--topics", "orders")).returncode == 0)
     east.tool("configs --alter --topic orders --add-config masked.tags=PII")
     link.until("orders", "it waits", lambda found: "would not be masked here" in str(found))
     until("the standby masks too", lambda: "masked.tags=PII" in west.tool("configs --describe --topic orders"))
@@ -566,6 +568,8 @@ def test_a_used_topic_id_a_copied_denial_and_a_silent_source_are_named(sides: Si
     east.tool(f"acls --add {GRANT.replace('allow', 'deny')}")
     west.await_rounds()
     assert "denies User:app to write to orders" in run(*west.link.command("--stop")).stderr
+    assert west.link.ask("--describe")["mirrors"][0]["topics"][0]["handover"] == "fenced"
+    east.tool("cluster-mirrors --unfence --execute")
     assert east.write("orders", 1)
     with socket.create_server(("127.0.0.1", 0)) as mute:
         (file := west.directory / "mute").write_text(f"bootstrap.servers=127.0.0.1:{mute.getsockname()[1]}")

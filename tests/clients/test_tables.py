@@ -277,7 +277,7 @@ def test_mirrored_records_wait_for_their_schema(site: Lake, tmp_path: Path) -> N
             origin.stop()
             origin.start().put("far", [person(1, number)])
             site.readers().until_rows("far", number + 1)
-        site.mirror("origin", "--stop", "--topics", "far")
+        site.mirror("origin", "--stop", "--no-fence", "--topics", "far")
     site.put("far", [person(1, 3)])
     assert [row["name"] for row in site.readers().until_rows("far", 4)] == [f"person {it}" for it in range(4)]
 

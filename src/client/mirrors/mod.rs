@@ -35,6 +35,8 @@ pub enum Action {
     Resume,
     /// Stops gracefully: once the source confirms that all records have arrived and no transaction is open.
     Stop,
+    /// Like `Stop`, and the source is then fenced.
+    StopAndFence,
     /// Fails over: stops without waiting for the source, which is fenced as soon as the link reaches it.
     StopNow,
     /// Like `StopNow`, but the source goes on taking writes.
@@ -157,13 +159,13 @@ fn change_resource(topic: &str, action: Action) -> AlterConfigsResource {
     let name = match action {
         Action::Pause => "pause",
         Action::Resume => "resume",
-        Action::Stop => "stop",
+        Action::Stop | Action::StopAndFence => "stop",
         Action::StopNow | Action::Detach | Action::Fence => "stop-now",
         Action::Recover | Action::RecoverAndTruncate => "recover",
     };
     let flags = [
         (TRUNCATE, action == Action::RecoverAndTruncate),
-        (FENCE, matches!(action, Action::StopNow | Action::Fence)),
+        (FENCE, matches!(action, Action::StopAndFence | Action::StopNow | Action::Fence)),
         (FENCE_STOPPED, action == Action::Fence),
     ];
     resource_with((TOPIC, topic), name, flags.map(|(flag, is_on)| (flag, Some(is_on.to_string()))))

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_client::admin::groups;
+use vltava_client::admin::{acls, groups};
 use vltava_client::offsets::{self, Committed, Committer, Positions};
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::collect::CollectMap;
@@ -15,6 +15,7 @@ use vltava_protocol::extensions::tag;
 use vltava_protocol::mirrors::link::Filter;
 use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, host_port};
 use vltava_protocol::wire::codec::UnknownTags;
+use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
 use vltava_protocol::wire::messages::offset_fetch::{
@@ -89,6 +90,21 @@ pub(super) async fn list(
         outcome = outcome.and(list_at(cluster, broker.node_id, filter, listed).await);
     }
     outcome
+}
+
+/// Whether the cluster may leave groups out of its lists, because the user may describe neither the
+/// cluster nor a group of just any name.
+pub(super) async fn may_hide_groups(cluster: &mut Cluster) -> Result<bool, ClientError> {
+    // Each broker checks the permission before it looks for the group.
+    let groups = vec!["vltava-any-group".to_owned()];
+    let request = DescribeGroupsRequest { groups, ..Default::default() };
+    let described = cluster.any().await?.ask(&request).await?.groups;
+    let denial = ErrorCode::GroupAuthorizationFailed.code();
+    if described.iter().all(|group| group.error_code != denial) {
+        return Ok(false);
+    }
+    let refusal = acls::all(cluster).await.err().and_then(|error| error.code());
+    Ok(refusal == Some(ErrorCode::ClusterAuthorizationFailed))
 }
 
 async fn list_at(

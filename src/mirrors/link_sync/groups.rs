@@ -331,6 +331,7 @@ pub(super) async fn copy(
         coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
 
     if is_last_round {
+        Box::pin(check_all_are_listed(round)).await?;
         // A group whose coordinator is moving may be missing from the source's list, so local groups are listed too.
         let mut local = Listed::new();
         let here = coordinators::list(&mut round.here, &filter, &mut local).await;
@@ -377,6 +378,17 @@ pub(super) async fn copy(
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
+}
+
+/// Fails if the source may hide groups from the link, unless the operator has chosen the groups.
+async fn check_all_are_listed(round: &mut Round<'_>) -> Ended {
+    let wants_all = round.link.get("mirror.groups.include").is_none_or(|list| list.trim() == ".*");
+    if wants_all && coordinators::may_hide_groups(&mut round.source).await.map_err(at_source)? {
+        return Err("The link's user may not describe all groups of the source, so their offsets could stay behind. \
+                    Give it Describe on the group *, or name the groups in mirror.groups.include."
+            .to_owned());
+    }
+    Ok(())
 }
 
 /// Decides which offsets `group` gets here, given those that it has at the source (`theirs`) and

@@ -269,7 +269,10 @@ impl<'a> LinkSync<'a> {
         let mut own =
             mirrors::mirrors(image).filter(|(_, mirror)| mirror.link == self.link.name).peekable();
         switch.is_some_and(|(_, switch)| switch.stage == Stage::Opening)
-            || (own.peek().is_some() && own.all(|(_, mirror)| mirror.handover.is_some()))
+            || (own.peek().is_some()
+                && own.all(|(_, mirror)| {
+                    mirror.handover.is_some() && mirror.phase != Phase::Draining
+                }))
     }
 
     /// Runs `work`, unless this broker's metadata meets the condition `is_outdated` first.

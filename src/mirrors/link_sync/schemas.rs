@@ -214,6 +214,8 @@ pub(crate) struct Lacking {
     pub(crate) incomplete: BTreeSet<String>,
     /// Those of them that cannot be copied.
     pub(crate) conflicts: BTreeSet<String>,
+    /// See [`State::subjects_in_doubt`]. They have their names at the source.
+    pub(crate) in_doubt: BTreeSet<String>,
 }
 
 /// Compares the two registries before topics start to be mirrored. A link with a prefix first
@@ -225,7 +227,8 @@ pub(crate) async fn before_start(
     new: Names,
 ) -> Result<Lacking, String> {
     let needs_all = link.prefix().is_none();
-    let theirs = match Reading::default().read(context, link, source, new, needs_all).await {
+    let mut reading = Reading::default();
+    let theirs = match reading.read(context, link, source, new, needs_all).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             return Ok(Lacking::default());
         }
@@ -238,7 +241,11 @@ pub(crate) async fn before_start(
     } else {
         Registry::new(context.clone()).state().await.ok_or(UNREADABLE)?
     };
-    Ok(Lacking { incomplete: theirs.incomplete_in(&ours), conflicts: theirs.conflicts_in(&ours) })
+    Ok(Lacking {
+        incomplete: theirs.incomplete_in(&ours),
+        conflicts: theirs.conflicts_in(&ours),
+        in_doubt: reading.state.subjects_in_doubt(),
+    })
 }
 
 fn topic_of(link: &Link) -> &str {

@@ -41,6 +41,8 @@ pub(super) struct Accepted {
     pub(super) masked_records: bool,
     /// The source's topics that this link need not mirror.
     pub(super) left_out: Names,
+    /// The groups that may be ahead at the destination.
+    pub(super) groups_ahead: Names,
 }
 
 impl Accepted {
@@ -142,7 +144,7 @@ pub(super) fn judge(
         notes.both("groups", &source.groups, &destination.groups)
     {
         compare_groups(&mut notes, in_source, in_destination, &shared_topics);
-        check_groups_ahead(&mut notes, in_source, in_destination, &running_topics);
+        check_groups_ahead(&mut notes, in_source, in_destination, &running_topics, accepted);
     }
     compare_rights(&mut notes, source, destination, accepted);
     compare_registries(&mut notes, source, destination);
@@ -512,6 +514,7 @@ fn check_groups_ahead(
     in_source: &Groups,
     in_destination: &Groups,
     mirrored: &BTreeSet<&str>,
+    accepted: &Accepted,
 ) {
     for (group, offsets) in in_destination {
         let mut is_only_here = false;
@@ -532,8 +535,9 @@ fn check_groups_ahead(
             let cause =
                 "these groups are ahead here by this many records, which a failover would skip";
             let next = "a switch gives them the source's offsets, unless they have members here or are in \
-                        mirror.groups.exclude";
-            notes.add(Difference, "offsets", format!("{group} ({skipped})"), cause, next);
+                        mirror.groups.exclude. For a failover, delete them here, or exclude them";
+            let level = if accepted.groups_ahead.contains(group) { Difference } else { Obstacle };
+            notes.add(level, "offsets", format!("{group} ({skipped})"), cause, next);
         }
         if is_only_here {
             let cause = "these groups have offsets here that the source does not have";

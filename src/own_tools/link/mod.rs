@@ -126,7 +126,12 @@ pub(super) async fn findings(
         .values("ignore-user")
         .iter()
         .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
+    // A switch moves groups back by itself, and an excluded group belongs to this cluster.
+    let copied_groups = link.filter("groups");
+    let groups = destination.groups.iter().flat_map(|groups| groups.keys());
+    let groups_ahead = groups.filter(|name| switched.is_some() || !copied_groups.matches(name));
     let accepted = Accepted {
+        groups_ahead: groups_ahead.cloned().collect(),
         remote_topics: link.filter("remote.topics"),
         source_users: ignored.chain(source_user(cluster, &link.name).await?).collect(),
         masked_records: link.is_on(ACCEPT_MASKED),

@@ -64,6 +64,7 @@ fn accepted(remote: &str) -> Accepted {
         remote_topics,
         source_users: ["link".to_owned()].into(),
         masked_records: false,
+        groups_ahead: Names::new(),
         left_out: ["excluded".to_owned()].into(),
     }
 }
@@ -102,7 +103,7 @@ fn each_fault_of_the_destination_is_found() {
     assert_eq!(planted(|it| topic(it).partitions = 0), [(Obstacle, "partitions")]);
     assert_eq!(planted(|it| it.groups = Ok(Groups::new())), [(Obstacle, "groups")]);
     assert_eq!(planted(|it| it.groups = Ok(offsets(2))), [(Difference, "groups")]);
-    assert_eq!(planted(|it| it.groups = Ok(offsets(7))), [(Difference, "offsets")]);
+    assert_eq!(planted(|it| it.groups = Ok(offsets(7))), [(Obstacle, "offsets")]);
     let without_groups = Side { groups: Ok(Groups::new()), ..side() };
     assert_eq!(found(&without_groups, &side(), level()), [(Difference, "offsets")]);
     assert_eq!(planted(|it| it.acls = Ok(Some([].into()))), [(Obstacle, "acls")]);

@@ -40,7 +40,7 @@ pub(super) async fn stop(
     }
 
     let action = stop_action(parsed, cluster, &link, &topics).await?;
-    let is_graceful = action == Action::Stop;
+    let is_graceful = matches!(action, Action::Stop | Action::StopAndFence);
     if is_graceful && !link.is_on(ACCEPT_MASKED) {
         check_no_fields_are_lost(&topics)?;
     }
@@ -65,8 +65,8 @@ pub(super) async fn stop(
         ));
     }
 
-    if parsed.has("fence") {
-        await_fences(cluster, link_name, &stopped).await?;
+    if parsed.has("fence") || action == Action::StopAndFence {
+        await_fences(cluster, link_name, &stopped, is_graceful).await?;
     }
 
     // The topics that have stopped during this command, but not gracefully.
@@ -91,7 +91,7 @@ async fn stop_action(
     topics: &[Described],
 ) -> Result<Action, Failure> {
     if !parsed.has("now") {
-        return Ok(Action::Stop);
+        return Ok(if parsed.has("no-fence") { Action::Stop } else { Action::StopAndFence });
     }
     if parsed.has("fence") {
         // A mirror that has stopped earlier may be a copy for tests. Its source is fenced only if
@@ -117,11 +117,13 @@ async fn stop_action(
 }
 
 /// Waits until the sources of the `stopped` topics are fenced, and fails if one goes on taking writes.
-/// A source that is silent takes none, and is fenced when it returns.
+/// A source that is silent takes none, and is fenced when it returns. A graceful stop accepts a source
+/// that has no fences, because it is the way to leave Apache Kafka.
 async fn await_fences(
     cluster: &mut Cluster,
     link_name: &str,
     stopped: &[Described],
+    is_graceful: bool,
 ) -> Result<(), Failure> {
     let awaited: BTreeSet<_> = stopped.iter().map(|described| &described.topic).collect();
     let began = Instant::now();
@@ -129,11 +131,12 @@ async fn await_fences(
     loop {
         let mut unfenced = mirrors::stored(cluster, None).await?;
         unfenced.retain(|described| {
-            awaited.contains(&described.topic)
-                && matches!(
-                    described.mirror.handover,
-                    Some(Handover::FenceDue | Handover::Unfenced)
-                )
+            let takes_writes = match described.mirror.handover {
+                Some(Handover::FenceDue) => true,
+                Some(Handover::Unfenced) => !is_graceful,
+                _ => false,
+            };
+            takes_writes && awaited.contains(&described.topic)
         });
         if unfenced.is_empty()
             || (!is_known_to_answer && mirrors::is_source_silent(cluster, link_name).await?)
@@ -215,7 +218,9 @@ async fn check_all_stopped(
     }
     if !waiting.is_empty() {
         let ways = match action {
-            Action::Stop => "; --resume cancels it, --stop --now gives up the rest",
+            Action::Stop | Action::StopAndFence => {
+                "; --resume cancels it, --stop --now gives up the rest"
+            }
             _ => "",
         };
         // Show the sync status too: a graceful stop also waits for the link's final sync run.

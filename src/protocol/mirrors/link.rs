@@ -32,6 +32,8 @@ pub const REPLACE_MASKED: &str = "mirror.replace.masked.topics";
 pub const ACCEPT_MASKED: &str = "mirror.accept.masked.records";
 /// Whether topics are mirrored although their schema ids mean other schemas in this cluster's default context.
 pub const ACCEPT_CONFLICTS: &str = "mirror.accept.schema.conflicts";
+/// Whether topics are mirrored from a source with an authorizer into a cluster without one.
+pub const ACCEPT_OPEN: &str = "mirror.accept.open.access";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and principal of the user whose rights the metadata sync uses. Brokers set it, and never list it.
@@ -474,7 +476,8 @@ impl Link {
                 _ => Err(format!("{key} must be a number of at least {least}.")),
             };
         }
-        let consents = [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED, ACCEPT_CONFLICTS];
+        let consents =
+            [FOLLOW_LOSSES, REPLACE_MASKED, ACCEPT_MASKED, ACCEPT_CONFLICTS, ACCEPT_OPEN];
         if [QUOTAS, SCHEMAS, TIERED].contains(&key) || consents.contains(&key) {
             return match value.trim().to_ascii_lowercase().parse::<bool>() {
                 Ok(_) => Ok(()),

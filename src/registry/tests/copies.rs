@@ -145,6 +145,10 @@ fn an_id_that_means_another_schema_here_is_found_and_never_served_for_its_subjec
     assert!(renamed.misread_in(&here.state, Some(".eu")).subject_of("eu.orders").is_some());
 
     here.send(&source.state.comparison_for(&here.state, "east").unwrap());
+    assert_eq!(
+        Vec::from_iter(here.state.subjects_in_doubt()),
+        ["com.example.Event", "orders-value"]
+    );
     assert_eq!(here.code("GET /schemas/ids/1?subject=orders-value"), 40403);
     assert!(here.ask("GET /schemas/ids/1?subject=unrelated-value")["schema"].is_string());
 }

@@ -107,7 +107,7 @@ pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Valu
         "pause" => Action::Pause,
         "resume" => Action::Resume,
         "recover" => Action::Recover,
-        "stop" => Action::Stop,
+        "stop" => Action::StopAndFence,
         "stop-now" => failover_action(cluster, asked).await?,
         other => return Err(Fault::wrong(format!("There is no action {other:?}."))),
     };

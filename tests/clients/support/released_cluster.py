@@ -166,7 +166,7 @@ def write_mirrors(cluster: DataCluster) -> None:
         cluster.tool(f"cluster-mirrors --start --mirror east --topics {','.join(MIRRORED)}")
         for topic in MIRRORED:
             Topic(cluster.brokers, topic).until_offset(-1, 2)
-        cluster.tool("cluster-mirrors --stop --mirror east --topics stopped")
+        cluster.tool("cluster-mirrors --stop --no-fence --mirror east --topics stopped")
         send(cluster.producer(), "stopped", "k=behind-the-stop", month=1)
         # A later node must not find another program at the source's port. Nothing listens at this one.
         cluster.tool("cluster-mirrors --pause --mirror east --topics mirrored")

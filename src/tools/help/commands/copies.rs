@@ -218,7 +218,8 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
                  settings named in --delete-config.").one_of("action"),
             opt("--start", "Begin to mirror the source's topics that --topics names.").one_of("action"),
             opt("--stop",
-                "Stop gracefully: wait until all records have arrived, and make the topics writable.").one_of("action"),
+                "Stop gracefully: wait until all records have arrived, make the topics writable, \
+                 and fence the source.").one_of("action"),
             opt("--switch",
                 "Move the writes and the running clients to this cluster, and reverse the link.").one_of("action"),
             opt("--unfence",
@@ -286,7 +287,7 @@ pub const CLUSTER_MIRRORS: Program = Program::new("vltava cluster-mirrors",
                 "With --now: fence the source even if it answers. With --topics, this also fences \
                  the source of mirrors that have stopped before."),
             opt("--no-fence",
-                "With --now: let the source go on taking writes. Use this if you made the copy for \
+                "With --stop: let the source go on taking writes. Use this if you made the copy for \
                  a test."),
             opt("--timeout SECONDS",
                 "How many seconds to wait for --stop (default: 120) or --switch (default: 30). \

@@ -14,7 +14,7 @@ const ACTIONS = {
   pause: ["Pause", "Nothing is copied until you resume."],
   resume: ["Resume", "Records are copied again. A stop that still waits is cancelled."],
   recover: ["Recover", "Failed partitions try again."],
-  stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
+  stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first: a source that runs Vltava is then fenced."],
   "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted. A source that does not answer is fenced when it returns."],
 };
 /**
