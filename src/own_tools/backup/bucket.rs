@@ -30,6 +30,10 @@ impl Bucket {
         Self { store, is_writer, has_probed: Cell::new(false), unseen: RefCell::default() }
     }
 
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Writes a file. One that was only assumed to be missing is written on the condition that it
     /// does not exist, if the store supports that.
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {

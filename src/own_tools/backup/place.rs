@@ -3,6 +3,7 @@
 //! ```text
 //! backups.json                  the names of all backups, the oldest first
 //! backups/NAME.json             one backup: see `manifest`
+//! claims/INDEX                  the name of the backup that has claimed this index in the list
 //! records/TOPIC_ID/PARTITION/…  its records, which later backups share
 //! unfinished.json               the files of a backup that has failed: see `progress`
 //! ```
@@ -20,7 +21,7 @@ use super::bucket::{Bucket, FILE_BYTES_MAX};
 use super::manifest::{FORMAT, File, Manifest};
 use vltava_log::files::Files as _;
 use vltava_log::files::disk::Disk;
-use vltava_objects::object_store::{Found, RetryPolicy, Store};
+use vltava_objects::object_store::{Error, Found, RetryPolicy, Store};
 use vltava_protocol::backoff::Backoff;
 use vltava_runtime::together::together;
 use vltava_tools::complain;
@@ -165,9 +166,48 @@ impl Place {
     pub(super) async fn add(&self, name: &str, manifest: &Manifest) -> Result<(), Exception> {
         self.put_manifest(name, manifest).await?;
         let mut names = self.backups().await?;
+        while !self.claim(names.len(), name).await {
+            let other = self.claimant(names.len()).await?;
+            names.push(other.ok_or_else(|| {
+                Exception::plain(format!("{} cannot be read", claim_file(names.len())))
+            })?);
+        }
         names.push(name.to_owned());
-        self.put(LIST, &json(&names)).await
+        self.put_list(names).await
     }
+
+    /// Writes the list of backups. That may replace the longer list of a backup that ends at the same
+    /// time, so it is written again with each name that has claimed a later index.
+    async fn put_list(&self, mut names: Vec<String>) -> Result<(), Exception> {
+        loop {
+            let written = self.put(LIST, &json(&names)).await;
+            match self.claimant(names.len()).await? {
+                Some(later) => names.push(later),
+                None => return written,
+            }
+        }
+    }
+
+    /// Claims an index in the list for the backup `name`. Returns `false` if another has it.
+    async fn claim(&self, index: usize, name: &str) -> bool {
+        let store = match self {
+            Self::Directory(_, store) => store,
+            Self::Bucket(bucket) => bucket.store(),
+        };
+        // A store without conditional writes must still get its backup listed.
+        let claimed = store.put_new(&claim_file(index), name.to_owned().into()).await;
+        !matches!(claimed, Err(Error::Exists(_)))
+    }
+
+    /// The backup that has claimed an index in the list.
+    async fn claimant(&self, index: usize) -> Result<Option<String>, Exception> {
+        let name = self.get(&claim_file(index)).await?;
+        Ok(name.map(|name| String::from_utf8_lossy(&name).into_owned()))
+    }
+}
+
+fn claim_file(index: usize) -> String {
+    format!("claims/{index}")
 }
 
 fn json(value: &impl serde::Serialize) -> Vec<u8> {
@@ -177,6 +217,17 @@ fn json(value: &impl serde::Serialize) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn backups_that_end_at_the_same_time_are_all_listed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let place = Place::new(&folder.path().display().to_string(), true).expect("a directory");
+        // The slow backup has read the empty list, and writes its own after the fast one has ended.
+        assert!(place.claim(0, "slow").await);
+        place.add("fast", &Manifest::default()).await.expect("it is added");
+        place.put_list(vec!["slow".to_owned()]).await.expect("it is written");
+        assert_eq!(place.backups().await.expect("a list"), ["slow", "fast"]);
+    }
 
     #[tokio::test]
     async fn files_are_private_and_deleted_ones_are_noticed() {
