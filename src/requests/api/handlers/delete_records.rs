@@ -289,6 +289,10 @@ async fn until_stored(
     let image = call.context.image();
     let partition = image.topics.partition_by_id(replica.id.topic_id, replica.id.partition);
     let table = &call.context.partitions;
+    // A deliberate bug, which the simulator must find.
+    if faults::is_planted("deletion-skips-eligible") {
+        return Ok(());
+    }
     if partition.is_some_and(|partition| !partition.elr.is_empty()) {
         return replica.until_deletion_stored(table, offset, deadline).await;
     }
