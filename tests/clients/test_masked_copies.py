@@ -77,7 +77,7 @@ def test_a_stop_waits_for_consent_although_no_fetcher_has_seen_a_masked_record(s
     west.link("east", east, f"bootstrap.servers={east.user_address}", "mirror.sync.interval.ms=600000", *login)
     west.mirror("east", "--start", "--topics", "people")
     west.mirror("east", "--alter", "--delete-config", "mirror.accept.masked.records")
-    until("the consent is gone", lambda: "accept.masked" not in west.mirror("east", "--list", "--json"))
+    until("the consent is gone", lambda: 'records":"true' not in west.mirror("east", "--describe", "--json"))
     with pytest.raises(Refused, match="not all topics are writable"):
         west.mirror("east", "--stop", "--timeout", "1")
     until("the reason is shown", lambda: "set mirror.accept.masked.records=true" in west.mirror("east", "--describe"))

@@ -417,7 +417,7 @@ def test_a_mirror_gets_only_what_its_user_may_see_and_never_replaces_the_origina
             assert SECRET not in far.dumped(stored_records(far.servers[1].data / f"{name}-0"))
         assert not [file for file in far.servers[1].data.rglob("*.log") if SECRET.encode() in file.read_bytes()]
         far.mirror("bob", "--alter", "--delete-config", "mirror.accept.masked.records")
-        until("the consent is gone", lambda: "accept.masked" not in far.mirror("bob", "--list", "--json"))
+        until("the consent is gone", lambda: 'records":"true' not in far.mirror("bob", "--describe", "--json"))
         assert "have arrived without their masked fields" in checked(far, site)
         until("the schemas have arrived", lambda: starts("ann", "whole"))
         far.topic("whole").until_offset(LATEST, 20)
