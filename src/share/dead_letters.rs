@@ -414,3 +414,52 @@ fn collect(
     }
     (originals, last_examined)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vltava_metadata::delta::Delta;
+    use vltava_metadata::own_settings::{self, FORMER_ENCRYPTION_KEY, topic_copy_name};
+    use vltava_metadata::topics::{PartitionRegistration, TopicImage};
+    use vltava_protocol::types::{TopicPartition, Uuid};
+    use vltava_protocol::wire::stored::metadata::MetadataRecord;
+
+    /// Whether a queue counts as encrypted, given its former master key and its `encryption.key`.
+    fn is_encrypted(former_key: Option<&str>, key: Option<&str>) -> bool {
+        let topic_id = Uuid::from_bytes([9; 16]);
+        let mut topic = TopicImage::new("dlq", topic_id);
+        topic.partitions.insert(0, PartitionRegistration { leader: 1, ..Default::default() });
+        let mut image = Image::default();
+        image.topics.insert(topic);
+
+        let mut delta = Delta::new(&image);
+        let name = topic_copy_name(FORMER_ENCRYPTION_KEY, topic_id);
+        let record = own_settings::record(name, former_key.map(str::to_owned));
+        delta.replay(&MetadataRecord::Config(record)).unwrap();
+        for (name, value) in [(QUEUE_ENABLE_SETTING, Some("true")), (ENCRYPTION_KEY, key)] {
+            let mut record = own_settings::record(name.to_owned(), value.map(str::to_owned));
+            record.resource_type = ResourceType::TOPIC.0;
+            record.resource_name = "dlq".to_owned();
+            delta.replay(&MetadataRecord::Config(record)).unwrap();
+        }
+        let image = delta.apply(Default::default()).0;
+
+        let letters = DeadLetters {
+            group: "group".into(),
+            name: TopicPartition::new("topic", 0),
+            id: TopicIdPartition { topic_id: Uuid::from_bytes([8; 16]), partition: 0 },
+            given_up: Vec::new(),
+        };
+        let config = Config::combined([("log.dirs", "/data")]);
+        find_queue(&image, &letters, "dlq", &config).unwrap().unwrap().is_encrypted
+    }
+
+    #[test]
+    fn a_queue_stays_encrypted_with_its_former_master_key() {
+        assert!(!is_encrypted(None, None));
+        assert!(is_encrypted(None, Some("k")));
+        assert!(is_encrypted(Some("k"), None));
+        assert!(!is_encrypted(Some("none"), None), "the setting was deleted by name");
+        assert!(!is_encrypted(Some("k"), Some("none")), "encryption is turned off");
+    }
+}
