@@ -111,5 +111,8 @@ def test_a_restore_needs_the_tags(sites: Sites, tmp_path: Path) -> None:
     tiered = ("restore", "--from-tiered", str(east.servers[1].file), "--encryption-key", "none")
     with pytest.raises(Refused, match="name their tags by --masked-tags"):
         west.run(*tiered)
-    west.run(*tiered, "--masked-tags", "PII")
-    assert "masked.tags=PII" in west.run("configs", "--describe", "--topic", "people")
+    with pytest.raises(Refused, match="give --masked-except"):
+        west.run(*tiered, "--masked-tags", "PII")
+    west.run(*tiered, "--masked-tags", "PII", "--masked-except", "value.*,header.*")
+    settings = west.run("configs", "--describe", "--topic", "people")
+    assert "masked.tags=PII" in settings and "masked.except=value.*,header.*" in settings

@@ -37,7 +37,7 @@ use vltava_log::encryption::MasterKeys;
 use vltava_log::files::disk::Disk;
 use vltava_log::manager::LogManager;
 use vltava_log::names::Directory;
-use vltava_metadata::masks::MASKED_TAGS;
+use vltava_metadata::masks::{ALL_BUT_KEYS, EXCEPT, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_objects::archive::{self, Archive, Dependencies, Settings};
 use vltava_protocol::clock::Clock;
@@ -108,7 +108,8 @@ pub(super) fn run(args: &[String]) -> i32 {
         if parsed.has("bootstrap-server") {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
             let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
-            create_topics(&mut cluster, &chosen, named_key, tags).await?;
+            let mask = mask_settings(tags, parsed.value("masked-except"))?;
+            create_topics(&mut cluster, &chosen, named_key, mask).await?;
         } else {
             is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
         }
@@ -300,6 +301,26 @@ async fn masked_tags<'a>(
     Ok(None)
 }
 
+/// Returns the settings that mask the restored topics by `tags`. `approved` is `--masked-except`.
+///
+/// A topic may also have hidden its keys, its headers and fields without a tag. Nothing in the
+/// bucket or in the schemas shows that, so the operator must say it.
+fn mask_settings<'a>(
+    tags: Option<&'a str>,
+    approved: Option<&'a str>,
+) -> Result<Vec<(&'static str, &'a str)>, Failure> {
+    match (tags, approved) {
+        (None, None | Some("all")) => Ok(Vec::new()),
+        (None, Some(_)) => Err(Failure::misread("--masked-except needs tags in --masked-tags")),
+        (Some(tags), Some("all")) => Ok(vec![(MASKED_TAGS, tags)]),
+        (Some(tags), Some(approved)) => Ok(vec![(MASKED_TAGS, tags), (EXCEPT, approved)]),
+        (Some(_), None) => Err(Failure::misread(format!(
+            "the topics may have hidden more than their tagged fields: give --masked-except their {EXCEPT}, \
+             '{ALL_BUT_KEYS}' if their keys were pseudonyms, or else all"
+        ))),
+    }
+}
+
 /// Whether the registry's `subject` may describe the records of a chosen topic.
 fn may_apply(subject: &str, chosen: &Chosen) -> bool {
     let topic = subject.rsplit_once('-').map(|(topic, _)| topic);
@@ -307,18 +328,18 @@ fn may_apply(subject: &str, chosen: &Chosen) -> bool {
     topic.is_none_or(|topic| chosen.contains_key(topic))
 }
 
-/// Creates the topics with their master `key` and masked `tags`, and has the brokers create their directories.
+/// Creates the topics with their master `key` and their `mask`, and has the brokers create their directories.
 async fn create_topics(
     cluster: &mut Cluster,
     chosen: &Chosen,
     key: Option<&str>,
-    tags: Option<&str>,
+    mask: Vec<(&'static str, &str)>,
 ) -> Result<(), Failure> {
     // Turn retention off: the old settings are not in the bucket, and the defaults might delete the records.
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")]
         .into_iter()
         .chain(key.map(|name| ("encryption.key", name)))
-        .chain(tags.map(|tags| (MASKED_TAGS, tags)))
+        .chain(mask)
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect_map();
 

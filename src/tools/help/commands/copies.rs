@@ -190,6 +190,9 @@ pub const RESTORE_TIERED: Program = Program::new("vltava restore",
             opt("--masked-tags TAGS",
                 "For the first step, which creates the topics: the value of their masked.tags, or \
                  'none'. Required if their schemas have tags.").newer(),
+            opt("--masked-except LIST",
+                "Required with tags in --masked-tags: the value of the topics' masked.except, or \
+                 'all' to hide only the tagged fields.").newer(),
             opt("--verify",
                 "With --bootstrap-server, after both steps: check that the cluster serves the \
                  restored records."),
