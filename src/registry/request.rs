@@ -39,7 +39,7 @@ impl Request {
             && self.matches(|parts, target| {
                 let is_list = matches!(
                     parts,
-                    ["schemas" | "subjects" | "contexts"]
+                    ["schemas" | "subjects" | "contexts" | "visibility"]
                         | [.., "referencedby"]
                         | ["masks" | "copies", _]
                 );

@@ -52,6 +52,34 @@ def test_a_version_that_changes_what_readers_get_needs_somebody_who_insists(site
     assert listed.returncode == 1 and field in listed.stdout + listed.stderr, listed
 
 
+def test_a_reader_waits_at_an_imported_renaming_until_it_is_accepted(site: MaskedSite) -> None:
+    first = site.masked("renamed")
+    admin = site.web_as("admin")
+    admin.ok("PUT", "/mode/renamed-value?force=true", {"mode": "IMPORT"})
+    text = json.dumps(PERSON | {"fields": [NAME, {"name": "number", "type": "string"}]})
+    admin.ok("POST", "/subjects/renamed-value/versions", {"schema": text, "id": first + 50})
+    site.put("renamed", [person(first + 50, 0)])
+
+    def is_held() -> bool:
+        site.fetch_as("bob", "renamed", 0)
+        return "may reveal a masked field" in tool("cluster", "status", "-b", site.address).stdout
+
+    until("the status says why the reader waits", is_held)
+    registry = ("--registry", f"http://ann:ann@127.0.0.1:{site.web.port}")
+    done = tool("schemas", "register", "renamed-value", "-", "--accept-mask-changes", *registry, given=text)
+    assert done.returncode == 0, done
+    until("the record is served", lambda: person(first + 50, 0) in site.batches_as("bob", "renamed", 0))
+
+
+def test_an_export_fails_if_its_user_may_not_read_a_subject(site: MaskedSite) -> None:
+    site.add_schema("unseen-value", TAGGED)
+    site.run("acls", "--add", "--deny-principal", "User:bob", "--operation", "All", "--topic", "/subjects/unseen-value")
+    export = ("schemas", "export", "--registry", f"http://bob:bob@127.0.0.1:{site.web.port}")
+    until("the export is refused", lambda: "nothing is exported" in tool(*export).stderr)
+    forced = tool(*export, "--force")
+    assert forced.returncode == 0 and "unseen-value" not in forced.stdout, forced
+
+
 def test_the_tags_of_a_deleted_topic_that_can_return_are_guarded(site: MaskedSite) -> None:
     site.masked("returns")
     site.run("topics", "--delete", "--topic", "returns")

@@ -28,7 +28,7 @@ const COMMANDS_BY_OPTION: [(&str, &[&str]); 11] = [
     ("permanent", &["delete"]),
     ("set", &["level", "mode"]),
     ("unset", &["level", "mode"]),
-    ("force", &["mode"]),
+    ("force", &["mode", "export"]),
     ("accept-mask-changes", &["register"]),
 ];
 /// How many entries of a list are asked for at once.

@@ -140,8 +140,25 @@ impl Run<'_> {
             .map(|answer| plain(&answer["mode"])))
     }
 
+    /// Fails if the registry says that it hides subjects from this user. Other registries and older
+    /// releases lack the route, and cannot tell.
+    async fn check_visibility(&self) -> Result<(), Failure> {
+        let visibility = optional(self.get("/visibility").await)?;
+        if visibility.is_some_and(|visibility| visibility["complete"] == false) {
+            return Err(Failure::new(
+                "the registry has subjects that this user may not read: nothing is exported. Add \
+                 --force to export only the others",
+            ));
+        }
+        Ok(())
+    }
+
     /// Exports all versions, settings and modes to `file`, or to standard output.
     pub(super) async fn export(&self, file: Option<&str>) -> Result<Outcome, Failure> {
+        if !self.parsed.has("force") {
+            self.check_visibility().await?;
+        }
+
         // Collect each name that may have a setting or a mode: aliases, subjects and contexts.
         let (versions, mut names) = self.versions().await?;
         names.extend(versions.iter().map(|version| version.subject.clone()));

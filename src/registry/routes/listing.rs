@@ -171,3 +171,9 @@ pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
     });
     Ok(call.target.page(matching, ALL)?.collect())
 }
+
+/// Answers `GET /visibility`: whether the lists are complete for the sender. An export needs that,
+/// since the lists silently leave out the subjects that the sender may not read.
+pub(super) fn visibility(call: &Call<'_>) -> Value {
+    json!({"complete": call.state.subject_and_alias_names().all(|name| call.rights.sees(name))})
+}

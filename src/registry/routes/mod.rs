@@ -198,11 +198,12 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
             configuring::route(call, kind, name.first().copied().unwrap_or_default())?
         }
 
-        // Vltava's own routes: for the schema sync of mirrors, and for masked fields.
+        // Vltava's own routes: for the schema sync of mirrors, for exports, and for masked fields.
         ("GET", ["copies"]) => copying::list(call),
         ("PUT", ["copies"]) => copying::store(call)?,
         ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
         ("PUT", ["handover"]) => handing_over::store(call)?,
+        ("GET", ["visibility"]) => listing::visibility(call),
         ("GET", ["masks", topic]) => masking::list(call, topic)?,
 
         // Contexts, and facts about this registry.

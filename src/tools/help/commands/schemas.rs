@@ -74,7 +74,9 @@ pub const SCHEMAS: Program = Program::new("vltava schemas",
             opt("--unset",
                 "For level and mode: remove the subject's own value, so that the registry's value \
                  applies.").at_most_one("value"),
-            opt("--force", "For mode: allow IMPORT even if schemas already exist."),
+            opt("--force",
+                "For mode: allow IMPORT even if schemas already exist. For export: leave out the \
+                 subjects that you may not read."),
             opt("--accept-mask-changes",
                 "For register: register the schema even if readers of masked fields would then see \
                  more data, less data, or invalid records."),
