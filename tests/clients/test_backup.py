@@ -7,12 +7,14 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from support.messages import Connection
 from support.node import Node, binary, free_ports, stored_records, until
 from support.released_offers import call
 from support.store_server import StoreServer
@@ -104,6 +106,50 @@ def test_a_backup_comes_back_into_another_cluster(own_node_with: Callable[..., N
     manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"acls": acls}))
     assert "add --without-acls" in tool(*again[1:], "--topics", "orders").stderr
     assert "already exists" in tool(*again[1:], "--topics", "orders", "--without-acls").stderr
+
+
+def join_streams_group(node: Node, group: str) -> None:
+    """Joins the group, which makes it a streams group, and leaves it again."""
+    member = {"group_id": group, "member_id": "m"}
+    topology = {"epoch": 0, "subtopologies": [{"subtopology_id": "0", "source_topics": ["orders"]}]}
+    join = member | {"process_id": "p", "rebalance_timeout_ms": 1, "topology": topology}
+    tasks = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
+    with closing(Connection(int(node.address.rsplit(":", 1)[1]))) as connection:
+        for beat in (join | tasks, member | {"member_epoch": -1}):
+            assert connection.ask("StreamsGroupHeartbeat", 0, beat)["error_code"] == 0
+
+
+def test_queues_and_streams_go_on_where_they_were(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    small = [f"{topic}.num.partitions=1" for topic in ("offsets.topic", "share.coordinator.state.topic")]
+    small += [f"group.share.{key}.interval.ms=200" for key in ("min.heartbeat", "heartbeat")]
+    first, second, place = own_node_with(*small), own_node_with(*small), str(tmp_path / "backups")
+    fill(first)
+    join_streams_group(first, GROUP)
+    assert GROUP in vltava("streams-groups", "-b", first.address, "--list")
+    reset = "--reset-offsets --group workers --topic orders:0 --to-offset 4 --execute"
+    vltava("share-groups", "-b", first.address, *reset.split())
+    setting = "share.isolation.level=read_committed"
+    for group in ("workers", "unborn"):
+        vltava("configs", "-b", first.address, "--alter", "--group", group, "--add-config", setting)
+    vltava("backup", "-b", first.address, "--to", place)
+
+    newer = "share.auto.offset.reset=earliest"
+    vltava("configs", "-b", second.address, "--alter", "--group", "unborn", "--add-config", newer)
+    restored = vltava("restore", "-b", second.address, "--from", place)
+    assert "workers: committed offsets" in restored and "unborn: keeps the settings" in restored
+    assert setting in vltava("configs", "-b", second.address, "--describe", "--group", "workers")
+    join_streams_group(second, GROUP)
+    assert committed(second) == 1
+    jobs: list[bytes] = []
+    with ShareConsumer({"bootstrap.servers": second.address, "group.id": "workers"}) as worker:
+        worker.subscribe(["orders"])
+
+        def has_last_job() -> bool:
+            jobs.extend(message.value() for message in worker.poll(0.1))
+            return b"c" in jobs
+
+        until("the waiting jobs are delivered", has_last_job)
+    assert jobs == [b"b", b"c"]
 
 
 def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], store: StoreServer) -> None:
