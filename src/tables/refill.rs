@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::Result;
 use crate::catalog::Entries;
+use crate::columns::splits::COLUMNS_CHANGED_AT;
 use crate::commit::{Change, Moment};
 use crate::erasure::ERASED_AT;
 use crate::mark::{Kind, Mark};
@@ -52,7 +53,7 @@ impl<E: Entries> Table<'_, E> {
             change.manifests.push(manifest.manifest_path);
         }
         change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
-        for name in [TRUNCATION, KEY_FORM, SHOWN] {
+        for name in [TRUNCATION, KEY_FORM, COLUMNS_CHANGED_AT, SHOWN] {
             if self.metadata.properties.contains_key(name) {
                 change.properties.insert(name.to_owned(), String::new());
             }

@@ -4,8 +4,10 @@
 //! A record names its schema in a *frame*: the schema registry's prefix with an id, in the data or
 //! in a header. JSON without a frame may embed a schema of Kafka Connect, or have none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use serde_json::Value;
 
 use crate::connect;
 use crate::debezium::{BARE_EVENT, BareEvent, Envelope};
@@ -57,6 +59,8 @@ pub(crate) struct RecordType {
     pub(crate) wrapping: Wrapping,
     /// A number that no other type in the turn has.
     pub(crate) number: usize,
+    /// In a table of last values: the fields with a default. `None` if the schema cannot tell.
+    defaulted: Option<BTreeSet<String>>,
 }
 
 impl RecordType {
@@ -66,6 +70,11 @@ impl RecordType {
             Wrapping::Envelope(envelope) => &envelope.row,
             _ => &self.decoding.shape,
         }
+    }
+
+    /// Whether the database may have a default for the column of this `field`.
+    pub(crate) fn may_have_default(&self, field: &str) -> bool {
+        self.defaulted.as_ref().is_none_or(|fields| fields.contains(field))
     }
 
     /// Whether the values are the rows of a database: in events, or taken out of them by Debezium,
@@ -188,15 +197,15 @@ impl Schemas {
             None if !expects_frame && is_last_value && !begins_like_frame => return Ok(None),
             None => {
                 let frame = Frame::read(header, data).map_err(never)?;
-                // The first byte, and an id of 4 bytes or a GUID of 16.
-                let length = if matches!(frame.id, SchemaId::Id(_)) { 5 } else { 17 };
-                (&header.unwrap_or(data)[..length], Some(frame), data)
+                (id_bytes(&frame, header.unwrap_or(data)), Some(frame), data)
             }
         };
 
         // Parse each schema only once, and remember a failure too.
         if !cache.by_name.contains_key(schema_key) {
-            let parsed = parse(&subjects, schema_key, frame.as_ref())?.map(Arc::new);
+            let parsed = parse(&subjects, schema_key, frame.as_ref())
+                .map_err(|unusable| unless_a_number(unusable, data, expects_frame))?
+                .map(Arc::new);
             // `self.bytes` estimates the memory of all that is remembered.
             self.bytes += schema_key.len()
                 + parsed.as_ref().map_or(SHAPE_BYTES, |parsed| parsed.schema.parsed_bytes());
@@ -223,10 +232,51 @@ impl Schemas {
             let wrapping =
                 if is_last_value { find_wrapping(&decoding, schema_key) } else { Wrapping::None };
             let number = self.type_count;
-            Ok(Arc::new(RecordType { parsed: parsed.clone(), decoding, wrapping, number }))
+            let text = embedded.map_or(parsed.schema.canonical().as_bytes(), |[schema, _]| schema);
+            let defaulted = is_last_value.then(|| defaulted_fields(text)).flatten();
+            let parsed = parsed.clone();
+            Ok(Arc::new(RecordType { parsed, decoding, wrapping, number, defaulted }))
         });
         with_payload(record_type.clone().map_err(never)?, payload).map(Some)
     }
+}
+
+/// The bytes of `framed` that name the schema: the first one, and an id of 4 bytes or a GUID of 16.
+fn id_bytes<'a>(frame: &Frame<'_>, framed: &'a [u8]) -> &'a [u8] {
+    &framed[..if matches!(frame.id, SchemaId::Id(_)) { 5 } else { 17 }]
+}
+
+/// Ends the wait for the schema of `data` that are a long integer, and begin like a frame by chance.
+fn unless_a_number(unusable: Unusable, data: &[u8], expects_frame: bool) -> Unusable {
+    match unusable {
+        Unusable::NotYet(why) if !expects_frame && data.len() == size_of::<i64>() => never(why),
+        other => other,
+    }
+}
+
+/// The names of the fields, at any depth, whose default is not null in a schema of Connect or Avro,
+/// or in a JSON Schema. `None` for Protobuf, whose `text` is no JSON.
+fn defaulted_fields(text: &[u8]) -> Option<BTreeSet<String>> {
+    let schema: Value = serde_json::from_slice(text).ok()?;
+    let mut names = BTreeSet::new();
+    // Each node comes with its key, which is the field's name in a JSON Schema.
+    let mut nodes = vec![("", &schema)];
+    while let Some((key, node)) = nodes.pop() {
+        match node {
+            Value::Array(items) => nodes.extend(items.iter().map(|item| (key, item))),
+            Value::Object(members) => {
+                if !node["default"].is_null() {
+                    let name = node["field"].as_str().or(node["name"].as_str()).unwrap_or(key);
+                    names.insert(name.to_owned());
+                }
+                for (inner, member) in members {
+                    nodes.push((if inner == "oneOf" { key } else { inner.as_str() }, member));
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(names)
 }
 
 /// Tells whether the values of a table of last values are Debezium's events. Such a table stores
@@ -281,4 +331,31 @@ fn parse(
     let id = Some(registered.id);
     let is_guessed = registered.is_guessed;
     Ok(registered.parsed.map(|schema| Parsed { schema, id, is_guessed }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_are_found_in_each_kind_of_schema() {
+        for schema in [
+            r#"{"fields":[{"field":"a"},{"field":"b","name":"io.debezium.time.Date","default":0}]}"#,
+            r#"{"name":"Value","fields":[{"name":"a","default":null},{"name":"b","default":7}]}"#,
+            r#"{"properties":{"a":{},"b":{"oneOf":[{"type":"null"},{"default":false}]}}}"#,
+        ] {
+            assert_eq!(defaulted_fields(schema.as_bytes()), Some(["b".to_owned()].into()));
+        }
+        assert_eq!(defaulted_fields(b"message Value {}"), None);
+    }
+
+    #[test]
+    fn a_long_integer_waits_for_no_schema_unless_one_is_expected() {
+        let waits = |data: &[u8], expects_frame| {
+            let unknown = Unusable::NotYet(String::new());
+            matches!(unless_a_number(unknown, data, expects_frame), Unusable::NotYet(_))
+        };
+        assert!(!waits(&[0; 8], false));
+        assert!(waits(&[0; 8], true) && waits(&[0; 9], false));
+    }
 }

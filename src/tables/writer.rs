@@ -18,6 +18,7 @@ use crate::actor::Shared;
 use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::columns::layout::Layout;
+use crate::columns::splits::COLUMNS_CHANGED_AT;
 use crate::commit::{Change, Moment};
 use crate::erasure::ERASED_AT;
 use crate::mark::{Kind, Mark};
@@ -40,7 +41,7 @@ use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link::SCHEMAS;
 use vltava_protocol::mirrors::state::Phase;
 use vltava_protocol::tables::{Task, Writing};
-use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
+use vltava_protocol::types::{Millis, PartitionId, TopicId};
 use vltava_registry::Progress;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
@@ -48,14 +49,10 @@ use vltava_runtime::faults::is_planted;
 
 /// The longest time for which a turn reads, while other tables may wait for its buffer.
 const READING_MAX: Duration = Duration::from_secs(10);
-/// How long records wait for a schema that a mirror or an import may bring.
-const SCHEMA_WAIT: Duration = Duration::from_secs(300);
 pub(crate) const BACKOFF: Backoff = Backoff::new(100, 30_000);
 /// A failure is reported once it has lasted so long. Leaders change, and commits meet those of other engines.
 const FAILING_MIN: Duration = Duration::from_secs(5);
 
-/// An end offset for each partition.
-type Ends = BTreeMap<PartitionId, Offset>;
 type Open<'a> = Table<'a, Arc<Context>>;
 
 #[derive(Default)]
@@ -73,11 +70,6 @@ struct Writer {
     is_upkeep_due: bool,
     /// Whether the last turn has left records that could have been read.
     has_unread_records: bool,
-    /// The time at which a record began to wait for its schema, and the ends of the partitions
-    /// then.
-    schema_wait: Option<(Instant, Ends)>,
-    /// The offsets below which records have waited long enough for their schemas.
-    wait_over_below: Ends,
     /// The partitions whose logs were found to have the history that the table has.
     verified: BTreeSet<PartitionId>,
     /// The start of the last turn that has read all records.
@@ -388,16 +380,11 @@ impl Writer {
         let partitions_in_table = mark.positions.keys().last().map(|last| last + 1);
         mark.partitions
             .get_or_insert(partitions_in_table.unwrap_or(topic.partitions.len() as PartitionId));
-        // Records that have waited long enough for their schemas get rows without typed columns.
-        if let Some((_, ends)) =
-            self.schema_wait.take_if(|(since, _)| since.elapsed() >= SCHEMA_WAIT)
-        {
-            self.wait_over_below = ends;
-        }
         let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
-        rows.wait_over_below = self.wait_over_below.clone();
         rows.truncation = table.truncation()?;
         rows.key_form.text = table.metadata.properties.get(KEY_FORM).cloned();
+        rows.columns_changed_at =
+            table.metadata.properties.get(COLUMNS_CHANGED_AT).and_then(|text| text.parse().ok());
         rows.has_had_erasure = table.metadata.properties.contains_key(ERASED_AT);
         // Check once that the leaders' logs still have the history that the table has.
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
@@ -419,14 +406,10 @@ impl Writer {
                     table.folder.upload(&mut upload, mark.sequence, file).await?;
                 }
                 // The file is full, or this partition's next record must wait for its schema. Then
-                // note since when, and go on with the other partitions.
+                // go on with the other partitions.
                 match stop? {
                     Some(Stop::Full) => break 'file,
-                    Some(Stop::Waits(why)) => {
-                        self.schema_wait
-                            .get_or_insert_with(|| (Instant::now(), reader.ends.clone()));
-                        reader.leave_out(partition, why);
-                    }
+                    Some(Stop::Waits(why)) => reader.leave_out(partition, why),
                     None => {}
                 }
             }
@@ -453,6 +436,9 @@ impl Writer {
                 change.properties.insert(TRUNCATION.to_owned(), encode(&truncation));
             }
             change.properties.extend(rows.key_form.text.map(|form| (KEY_FORM.to_owned(), form)));
+            if let Some(time) = rows.columns_changed_at {
+                change.properties.insert(COLUMNS_CHANGED_AT.to_owned(), time.to_string());
+            }
             table.delete_replaced(rows.keys, &mut change).await?;
         }
         Ok(change)

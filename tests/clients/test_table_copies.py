@@ -199,6 +199,15 @@ def test_a_split_column_is_reported_and_a_nan_is_a_value(dev: Dev) -> None:
     source.send("u", {"id": 2, "price": 10.5})
     assert "the column price_2 instead of price" in source.report()
 
+    source.columns["size"] = {"type": "int32", "default": 7}
+    source.send("u", {"id": 2, "price": 10.5, "size": 7})
+    del source.columns["share"]
+    source.send("u", {"id": 2, "price": 10.5, "size": 7})
+    source.columns["share"] = "double"
+    source.send("u", {"id": 2, "price": 10.5, "size": 7})
+    report = source.report()
+    assert "lack the default of the new column size" in report and "the column share was added again" in report
+
 
 def test_each_change_of_the_form_of_the_keys_is_reported(dev: Dev) -> None:
     source = Source(dev, "rekeyed", {"tenant": "int32"})

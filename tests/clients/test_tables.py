@@ -269,7 +269,7 @@ def test_mirrored_records_wait_for_their_schema(site: Lake, tmp_path: Path) -> N
         until("it is mirrored", lambda: site.topic("far").state() and site.topic("far").offset(LATEST) == 1)
         assert not status(site.address, "far"), "a mirror does not copy iceberg.mode"
         site.set("far", "iceberg.mode=schema")
-        until_problem(site.address, "far-0 waits at offset 0 for a schema")
+        until_problem(site.address, "far-0 waits at offset 0 for a schema: ")
         site.add_schema("far-value", PERSON)
         site.readers().until_rows("far", 1)
         # The source gets later leader epochs than the mirror has.

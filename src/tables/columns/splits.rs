@@ -1,44 +1,97 @@
-//! Notices when a column of a database has split in two in its copy, a table of last values. Pure.
+//! Notices when a change of a database's columns leaves its copy, a table of last values, behind. Pure.
 //!
-//! A database that renames a column, or changes its type, sends no events for the rows. So the rows
-//! that have not changed since keep their values in the old column, while all others use a new one.
-//! All that the writer sees is a row that has a new column, and lacks one that the last row had.
+//! A database that changes its columns sends no events for the rows. So after a rename or a new type,
+//! the rows that have not changed since keep their values in the old column. They lack the default of
+//! a new column, and show their old values in one that was dropped and added again.
+//! All that the writer sees is a row that has other columns than the last one.
 
 use super::layout::{Layout, Sources};
 use crate::iceberg::schema::Field;
 use crate::rows::RECORD_KEY;
+use vltava_protocol::types::Millis;
 
+/// The table's property with the timestamp of the row with which the columns last changed.
+pub(crate) const COLUMNS_CHANGED_AT: &str = "vltava.columns-changed-at";
 /// The key that marks a column which the last row from the database lacked. With it, a column that
 /// was dropped long ago is not taken for the old half of a new one.
 const ABSENT: &str = "was absent";
 
-/// Compares the layout `before` a row from a database with the one `after` it, and returns the
-/// reason why the table may now differ from the database. `sources` has the columns of that row.
-/// The others are marked in `after`.
-pub(crate) fn find(before: &Layout, after: &mut Layout, sources: &Sources) -> Option<String> {
+/// A row from a database.
+pub(crate) struct Row<'a> {
+    /// Its columns.
+    pub(crate) sources: &'a Sources,
+    pub(crate) timestamp: Millis,
+    /// Whether the database may have a default for the value at this position of the row.
+    pub(crate) may_have_default: &'a dyn Fn(usize) -> bool,
+}
+
+/// Compares the layout `before` a `row` with the one `after` it, and returns the reasons why the
+/// table may now differ from the database. The columns that the row lacks are marked in `after`,
+/// and `changed_at` follows the changes.
+pub(crate) fn find(
+    before: &Layout,
+    after: &mut Layout,
+    row: &Row<'_>,
+    changed_at: &mut Option<Millis>,
+) -> Vec<String> {
     let is_new = |column: &Field| column.id > before.last_id;
+    let is_of_rows =
+        |column: &Field| !column.name.starts_with('_') && before.keys.contains_key(&column.id);
+    let has_older_rows = before.schema.fields.iter().any(is_of_rows);
+    // Another partition may still have rows from before the last change. They do not undo it.
+    let is_late = changed_at.is_some_and(|time| row.timestamp < time);
 
     let mut added = None;
     let mut missing = None;
+    let mut reasons = Vec::new();
     for column in &after.schema.fields {
         let Some(keys) = after.keys.get_mut(&column.id) else { continue };
         if keys.iter().any(|key| key.starts_with(RECORD_KEY)) {
             continue;
         }
-        if sources.contains_key(&column.id) {
-            keys.remove(ABSENT);
-            if is_new(column) {
-                added.get_or_insert(&column.name);
+
+        let name = &column.name;
+        match row.sources.get(&column.id) {
+            Some(_) if is_new(column) && is_late => {
+                added.get_or_insert(name);
+                keys.insert(ABSENT.to_owned());
             }
-        } else if keys.insert(ABSENT.to_owned()) {
-            missing.get_or_insert(&column.name);
+            Some(position) if is_new(column) => {
+                added.get_or_insert(name);
+                if has_older_rows && (row.may_have_default)(*position) {
+                    reasons.push(lacks_default(name));
+                }
+            }
+            Some(_) if !is_late && keys.contains(ABSENT) => {
+                keys.remove(ABSENT);
+                reasons.push(format!(
+                    "the column {name} was added again, and older rows have its former values"
+                ));
+            }
+            None if !keys.contains(ABSENT) => {
+                missing.get_or_insert(name);
+                if !is_late {
+                    keys.insert(ABSENT.to_owned());
+                }
+            }
+            Some(_) | None => {}
         }
     }
 
-    let (added, missing) = added.zip(missing)?;
-    Some(format!(
-        "new rows have the column {added} instead of {missing}, which older rows still use"
-    ))
+    if !is_late && (added.or(missing).is_some() || !reasons.is_empty()) {
+        *changed_at = Some(row.timestamp);
+    }
+    if let Some((added, missing)) = added.zip(missing) {
+        reasons.retain(|why| *why != lacks_default(added));
+        reasons.push(format!(
+            "new rows have the column {added} instead of {missing}, which older rows still use"
+        ));
+    }
+    reasons
+}
+
+fn lacks_default(column: &str) -> String {
+    format!("older rows lack the default of the new column {column}")
 }
 
 #[cfg(test)]
@@ -47,22 +100,29 @@ mod tests {
     use vltava_schemas::typed::{Member, Scalar, Shape};
 
     /// The reasons for rows with these versions of their columns. A column is a long, or a text if
-    /// its name ends with `$`. Those that begin with `#` are in the key.
+    /// its name ends with `$`. Those that begin with `#` are in the key, and those
+    /// with `=` have a default. A version that begins with `<` is older than all others.
     fn reasons(versions: &[&str]) -> Vec<String> {
         let member = |name: &str| {
             let scalar = if name.ends_with('$') { Scalar::String } else { Scalar::Long };
-            Member::named(name.trim_matches(['$', '#']), Shape::Scalar(scalar))
+            Member::named(name.trim_matches(['$', '#', '=']), Shape::Scalar(scalar))
         };
 
         let mut layout = Layout::default();
         let mut reasons = Vec::new();
+        let mut changed_at = None;
         for version in versions {
+            let timestamp = if version.starts_with('<') { 1 } else { 2 };
+            let version = version.trim_start_matches('<');
             let key = version.split(' ').filter(|name| name.starts_with('#')).map(member).collect();
             let mut members = vec![Member::named(RECORD_KEY, Shape::Struct(key))];
             members.extend(version.split(' ').map(member));
 
             let (mut next, sources) = layout.with(&members).unwrap();
-            reasons.extend(find(&layout, &mut next, &sources));
+            let may_have_default =
+                &|position: usize| version.contains(&format!("{}=", members[position].name));
+            let row = Row { sources: &sources, timestamp, may_have_default };
+            reasons.extend(find(&layout, &mut next, &row, &mut changed_at));
             layout = next;
         }
         reasons
@@ -71,6 +131,24 @@ mod tests {
     #[test]
     fn columns_that_are_only_added_or_dropped_are_no_split() {
         assert!(reasons(&["#id a", "#id a b", "#id b", "#id b c"]).is_empty());
+    }
+
+    #[test]
+    fn a_column_that_is_added_with_a_default_is_reported() {
+        assert_eq!(reasons(&["#id a=", "#id a= b=", "#id a= b="]), [lacks_default("b")]);
+        assert_eq!(reasons(&["#id a=", "#id b="]).len(), 1, "a rename is only a split");
+    }
+
+    #[test]
+    fn a_column_that_returns_is_reported() {
+        assert!(reasons(&["#id a", "#id", "#id a"])[0].contains("column a was added again"));
+    }
+
+    #[test]
+    fn older_rows_of_another_partition_bring_no_column_back() {
+        assert!(reasons(&["#id a", "#id a b", "<#id a", "#id a b"]).is_empty());
+        assert!(reasons(&["#id a", "#id", "<#id a", "#id"]).is_empty());
+        assert_eq!(reasons(&["#id b", "<#id a", "#id b"]).len(), 1, "a rename is still a split");
     }
 
     #[test]

@@ -27,7 +27,7 @@ use crate::truncation::Origin;
 use vltava_client::consumer::Chunk;
 use vltava_protocol::extensions::header::MASKED;
 use vltava_protocol::tables::WITHHELD;
-use vltava_protocol::types::{Millis, Offset, PartitionId, TopicPartition};
+use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::Record;
 use vltava_registry::Unusable;
 use vltava_schemas::typed::{Cell, Member, Scalar, Shape};
@@ -242,8 +242,10 @@ pub(crate) struct Rows {
     pub(crate) has_had_erasure: bool,
     /// The time in the column [`WRITTEN`] of all rows.
     pub(crate) written: Millis,
-    /// The offsets below which records have waited long enough for their schemas.
-    pub(crate) wait_over_below: BTreeMap<PartitionId, Offset>,
+    /// In a table of last values: the timestamp of the row with which the database's columns last changed.
+    pub(crate) columns_changed_at: Option<Millis>,
+    /// The number of the type of the last row from a database.
+    database_type: Option<usize>,
     kind: Kind,
     /// `None` if the values stay bytes.
     schemas: Option<Schemas>,
@@ -331,21 +333,15 @@ impl Rows {
             (_, None) => Ok(None),
         };
 
-        let offset = record.offset;
         match typed {
-            // A record waits for a schema that may still arrive, unless it has waited long enough.
-            Err(Unusable::NotYet(why))
-                if self
-                    .wait_over_below
-                    .get(&partition.partition)
-                    .is_none_or(|end| offset >= *end) =>
-            {
-                let why = format!(
-                    "{partition} waits at offset {offset} for a schema, up to five minutes: {why}"
-                );
+            // The wait has no limit: a row without its columns would stay so after the schema came.
+            Err(Unusable::NotYet(why)) => {
+                let offset = record.offset;
+                let why = format!("{partition} waits at offset {offset} for a schema: {why}");
                 Err(Obstacle::Stop(Stop::Waits(why)))
             }
-            typed => Ok(typed.map_err(|(Unusable::NotYet(why) | Unusable::Never(why))| why)),
+            Err(Unusable::Never(why)) => Ok(Err(why)),
+            Ok(typed) => Ok(Ok(typed)),
         }
     }
 
@@ -430,12 +426,23 @@ impl Rows {
         let type_numbers = [&draft.key, &draft.value]
             .map(|decoded| decoded.as_ref().map(|(record_type, _)| record_type.number));
         let cache_key = (type_numbers, draft.is_bytes);
+        let database_type = draft.value.as_ref().map(|(value_type, _)| *value_type);
+        let database_type =
+            database_type.filter(|it| self.kind == Kind::Last && it.has_database_rows());
+        // A column that is dropped and added again brings an earlier type back, whose remembered
+        // plan would hide that change.
+        if let Some(RecordType { number, .. }) = database_type
+            && self.database_type.replace(*number) != Some(*number)
+        {
+            self.plans.clear();
+        }
         if let Some(plan) = self.plans.get(&cache_key) {
             return plan.clone().map_err(unfit);
         }
 
         // Add the columns that these types need to the table's. A failure is remembered too.
-        let (mut layout, sources) = match self.layout.with(&draft.members(self.kind)) {
+        let members = draft.members(self.kind);
+        let (mut layout, sources) = match self.layout.with(&members) {
             Ok(grown) => grown,
             Err(why) => {
                 self.plans.insert(cache_key, Err(why.clone()));
@@ -454,10 +461,15 @@ impl Rows {
         };
 
         let plan = Arc::new(Plan::new(&file.schema(), &sources));
-        let is_database_row = self.kind == Kind::Last
-            && draft.value.as_ref().is_some_and(|(value_type, _)| value_type.has_database_rows());
-        if is_database_row && let Some(why) = splits::find(&self.layout, &mut layout, &sources) {
-            self.keys.note_stale(&why);
+        if let Some(value_type) = database_type {
+            let row = splits::Row {
+                sources: &sources,
+                timestamp: draft.record.timestamp,
+                may_have_default: &|position| value_type.may_have_default(&members[position].name),
+            };
+            for why in splits::find(&self.layout, &mut layout, &row, &mut self.columns_changed_at) {
+                self.keys.note_stale(&why);
+            }
         }
         self.layout = layout;
         self.plans.insert(cache_key, Ok(plan.clone()));
