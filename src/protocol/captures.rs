@@ -323,6 +323,9 @@ pub fn is_secret(key: &str) -> bool {
     !key.starts_with("column.") && words.iter().any(|word| key.contains(word))
 }
 
+/// What stands before the salt in the name of a setting that hashes columns.
+pub const BEFORE_SALT: &str = ".with.salt.";
+
 /// The request for a `change` of the capture `name`.
 pub fn request(name: &str, change: &Change) -> IncrementalAlterConfigsRequest {
     let resources = vec![resource_with::<&str>((CAPTURE_RESOURCE, name), "change", [])];

@@ -281,13 +281,18 @@ def test_keys_are_shown_only_to_readers_of_the_topic(server: Postgres, tmp_path:
     database = Database(server, "guarded")
     database.prepare()
     check = ["captures", "--capture", database.name, "--verify"]
+    salted = [f"--set={key}=public.a.b" for key in ("column.mask.hash.MD5.with.salt.pepper", "unmatched.expressions")]
 
     with AccessNode(tmp_path, **settings_for_captures(server)) as node:
-        as_user(node, "admin", *database.creation("--format", "json"))
+        as_user(node, "admin", *database.creation("--format", "json", *salted))
         as_user(node, "admin", *check)
-        database.change_unnoticed(*THREE_FAULTS)
-        for operation in "DESCRIBE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS":
+        for operation in "DESCRIBE", "DESCRIBE_CONFIGS":
             node.acl("alice", operation, "kafka-cluster", "CLUSTER")
+        shown = as_user(node, "alice", "captures", "--json")
+        assert "MD5.with.salt.(hidden)" in shown and "pepper" not in shown
+        node.acl("alice", "ALTER_CONFIGS", "kafka-cluster", "CLUSTER")
+        assert "pepper" in as_user(node, "alice", "captures", "--json")
+        database.change_unnoticed(*THREE_FAULTS)
 
         told = as_user(node, "alice", *check, code=FAILED)
         assert "1 missing, 1 extra, 1 changed" in told and "shown only to those who may read" in told

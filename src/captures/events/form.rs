@@ -14,7 +14,7 @@ pub(crate) struct Format {
     /// Whether each record in JSON has its schema.
     pub(super) has_schemas: bool,
     /// Whether a null is written as its field's default, if that has one.
-    pub(super) replaces_nulls: bool,
+    pub(crate) replaces_nulls: bool,
     /// Whether JSON has decimals as numbers, and not as their bytes in base64.
     pub(super) has_numeric_decimals: bool,
 }

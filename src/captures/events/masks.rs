@@ -7,6 +7,7 @@ use crate::settings::given::Given;
 use crate::settings::names::Patterns;
 use crate::values::schema::{Datum, Schema, Shape};
 use vltava_protocol::encoding::hex;
+use vltava_protocol::events::HIDDEN;
 
 /// The longest row of asterisks.
 const ASTERISKS_MAX: usize = 10_000;
@@ -49,6 +50,10 @@ impl Masks {
                 // The rest of the name may have a salt, so the message leaves it out.
                 let key = format!("{prefix}…");
                 match parse(&rest) {
+                    // Such settings are from the export of somebody who may not see salts.
+                    Some(Mask::Hash(hash)) if hash.salt == HIDDEN => {
+                        given.refuse(&key, "lacks its salt, which only AlterConfigs reveals")
+                    }
                     Some(mask) => masks.push((given.parse_patterns(&key, &columns), mask)),
                     None => {
                         given.refuse(&key, "has a length or an algorithm that is not supported")

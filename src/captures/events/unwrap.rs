@@ -88,7 +88,7 @@ impl Unwrap {
     }
 
     /// Whether the rows have their columns' defaults in place of nulls, whatever the converter does.
-    pub(super) const fn writes_defaults(&self) -> bool {
+    pub(crate) const fn writes_defaults(&self) -> bool {
         self.rewrites() && self.replaces_nulls
     }
 

@@ -104,7 +104,18 @@ async fn look(candidate: &Candidate, found: &mut Examination) -> Result<()> {
     let stored = captures::all(&candidate.context.image())
         .find(|(_, other)| other.id == candidate.capture.id)
         .map(|(_, capture)| capture.settings);
-    let former = stored.and_then(|settings| Options::read(&settings).ok());
+    let former = stored.as_ref().and_then(|settings| Options::read(settings).ok());
+    // A capture that has always written such tables can still be altered.
+    let was_open =
+        former.as_ref().zip(stored).and_then(|(it, settings)| it.open_choice_of_nulls(&settings));
+    if let Some(key) = options.open_choice_of_nulls(&candidate.capture.settings)
+        && was_open.as_ref() != Some(&key)
+    {
+        found.obstacles.push(format!(
+            "The Iceberg tables would have a column's default where the database has NULL. Set \
+             {key} to false for an exact copy, or to true for Debezium's records."
+        ));
+    }
     let mut examiner = Examiner {
         options: &options,
         former,

@@ -154,6 +154,33 @@ impl Options {
         Ok(options)
     }
 
+    /// The setting that `settings`, from which these options were read, lack although they make tables
+    /// of last values: without it, those would get defaults in place of nulls, and nobody has said so.
+    pub(crate) fn open_choice_of_nulls(&self, settings: &Settings) -> Option<String> {
+        const REPLACES: &str = "replace.null.with.default";
+        let makes_copies = settings.iter().any(|(key, value)| {
+            key.starts_with("topic.creation.")
+                && key.ends_with(".iceberg.mode")
+                && value.trim() == "last"
+        });
+        if !makes_copies {
+            return None;
+        }
+
+        let of_converter = format!("value.converter.{REPLACES}");
+        let is_chosen = settings.contains_key(&of_converter)
+            || settings.contains_key("value.converter.ignore.default.for.nullables");
+        if self.value_format.replaces_nulls && !is_chosen {
+            return Some(of_converter);
+        }
+
+        self.unwrap.as_ref().filter(|unwrap| unwrap.writes_defaults())?;
+        let (key, _) =
+            settings.iter().find(|(_, class)| class.ends_with(".ExtractNewRecordState"))?;
+        let of_unwrap = format!("{}.{REPLACES}", key.strip_suffix(".type")?);
+        (!settings.contains_key(&of_unwrap)).then_some(of_unwrap)
+    }
+
     /// Whether the settings choose a table.
     pub(crate) fn chooses(&self, schema: &str, table: &str) -> bool {
         self.schemas.passes(schema) && self.tables.passes(&format!("{schema}.{table}"))

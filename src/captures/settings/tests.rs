@@ -40,6 +40,31 @@ fn a_setting_that_only_tunes_debezium_is_ignored_with_a_note() {
 }
 
 #[test]
+fn a_copy_gets_defaults_for_nulls_only_by_choice() {
+    let open = |changes: &[(&str, &str)]| options(changes).open_choice_of_nulls(&settings(changes));
+    let copy = ("topic.creation.default.iceberg.mode", "last");
+    let key = "value.converter.replace.null.with.default";
+    assert_eq!(open(&[]), None);
+    assert_eq!(open(&[copy]).as_deref(), Some(key));
+    assert_eq!(open(&[copy, (key, "true")]).or(open(&[copy, (key, "false")])), None);
+
+    let rewritten = open(&[
+        copy,
+        (key, "false"),
+        ("transforms", "flat"),
+        ("transforms.flat.type", "io.debezium.transforms.ExtractNewRecordState"),
+        ("transforms.flat.delete.tombstone.handling.mode", "rewrite"),
+    ]);
+    assert_eq!(rewritten.as_deref(), Some("transforms.flat.replace.null.with.default"));
+}
+
+#[test]
+fn a_salt_that_was_hidden_is_not_taken_for_one() {
+    let found = mistakes(&[("column.mask.hash.MD5.with.salt.(hidden)", "public.people.mail")]);
+    assert!(found[0].contains("lacks its salt"), "{found:?}");
+}
+
+#[test]
 fn a_mistake_shows_neither_a_password_nor_a_salt() {
     let found = mistakes(&[
         ("database.password", "${file:hidden}"),

@@ -5,10 +5,14 @@ use super::schema::Datum;
 /// The most elements of one value. Each takes far more memory than its text.
 const ELEMENTS_MAX: usize = 1 << 20;
 
-/// The elements of an array such as `{1,"a b",NULL}`. Those of several dimensions follow each other.
+/// The elements of an array such as `{1,"a b",NULL}`. `None` if it has several dimensions:
+/// its schema is that of one list, and a flat list would be another value.
 pub(super) fn array(text: &str) -> Option<Vec<Option<String>>> {
     // An array that does not begin at the index 1 names its bounds first, as in `[0:1]={1,2}`.
     let mut rest = &text[text.find('{')?..];
+    if rest.starts_with("{{") {
+        return None;
+    }
     let mut elements = Vec::new();
     loop {
         rest = rest.trim_start_matches(['{', '}', ',']);

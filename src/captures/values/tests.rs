@@ -104,6 +104,14 @@ fn the_bytes_of_a_decimal_are_the_shortest_with_a_sign() {
 }
 
 #[test]
+fn an_array_of_several_dimensions_is_not_flattened() {
+    let array = kind(&[], "text[]", PLAIN).unwrap();
+    assert_eq!(array.convert("{{a,b},{c,d}}"), None);
+    assert_eq!(array.convert("[0:0][1:1]={{a}}"), None);
+    assert_eq!(array.convert(r#"{"{{a}}"}"#), Some(Datum::List(vec![text("{{a}}")])));
+}
+
+#[test]
 fn arrays_and_pairs_are_unquoted() {
     let expected = Datum::List(vec![text("a"), text("b \"c\""), Datum::Null, text("NULL")]);
     assert_eq!(convert("text[]", PLAIN, r#"{a,"b \"c\"",NULL,"NULL"}"#), expected);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_protocol::captures::{Capture, Goal};
+use vltava_protocol::captures::{BEFORE_SALT, Capture, Goal};
 use vltava_protocol::events::{Event, Kind};
 use vltava_protocol::json::decode;
 
@@ -44,7 +44,7 @@ fn describe_change(name: &str, before: &Capture, after: &Capture) -> String {
     let mut changed = BTreeSet::new();
     for key in before.settings.keys().chain(after.settings.keys()) {
         if before.settings.get(key) != after.settings.get(key) {
-            changed.insert(key.split(".with.salt.").next().unwrap_or(key));
+            changed.insert(key.split(BEFORE_SALT).next().unwrap_or(key));
         }
     }
     format!("changed {} of the capture {name}", Vec::from_iter(changed).join(", "))

@@ -13,8 +13,8 @@ use super::{
 use crate::command::{Failure, list};
 use vltava_client::{ClientError, Cluster, captures};
 use vltava_protocol::captures::{
-    Change, ConnectorOffset, DATABASE, Goal, Phase, Settings, Status, TOPIC_PREFIX, is_secret,
-    setting,
+    BEFORE_SALT, Change, ConnectorOffset, DATABASE, Goal, Phase, Settings, Status, TOPIC_PREFIX,
+    is_secret, setting,
 };
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Uuid;
@@ -284,5 +284,5 @@ pub(super) fn differing_settings<'a>(
     };
     let differing = connector.keys().chain(only_in_capture).filter(differs);
     // The name of a hashing setting ends with its salt.
-    differing.map(|key| key.split(".with.salt.").next().unwrap_or(key)).collect()
+    differing.map(|key| key.split(BEFORE_SALT).next().unwrap_or(key)).collect()
 }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | the status | Describe and DescribeConfigs on the cluster |
 //! | in the status, the keys of rows that differ | Read on their topic, and on all its masked fields |
+//! | in the status, the salts of hashes | AlterConfigs on the cluster, with which one could also remove the mask |
 //! | every change | AlterConfigs on the cluster. The examination also needs Create and Write on the topics |
 //! | a broker's report that a deletion is finished | ClusterAction |
 
@@ -20,9 +21,10 @@ use vltava_client::ClientError;
 use vltava_client::admin::settings::operation;
 use vltava_metadata::{Image, captures};
 use vltava_protocol::captures::{
-    Capture, Change, Examination, Phase, Report, Status, is_secret, request,
+    BEFORE_SALT, Capture, Change, Examination, Phase, Report, Settings, Status, is_secret, request,
 };
 use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::events::HIDDEN;
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::{decode_all, encode};
 use vltava_protocol::mirrors::link::OWNER;
@@ -177,7 +179,7 @@ pub(super) fn problems(context: &Context) -> impl Iterator<Item = Problem> {
     statuses(context).into_iter().flat_map(|status| status.problems)
 }
 
-/// The status of each capture, without the keys of rows that the caller may not read.
+/// The status of each capture, without the salts and the keys of rows that the caller may not read.
 pub(super) async fn visible_statuses(call: &Call) -> Result<Vec<Status>, ErrorCode> {
     let mut statuses = statuses(&call.context);
     // The status has the captures' settings. Where there are none, nothing needs protection.
@@ -186,6 +188,10 @@ pub(super) async fn visible_statuses(call: &Call) -> Result<Vec<Status>, ErrorCo
     }
 
     for status in &mut statuses {
+        let has_salt = status.settings.keys().any(|key| key.contains(BEFORE_SALT));
+        if has_salt && !call.may_cluster(&permissions::INCREMENT_CONFIGS).await {
+            status.settings = without_salts(std::mem::take(&mut status.settings));
+        }
         let Some(Report { check: Some(check), .. }) = &mut status.report else { continue };
         for finding in &mut check.findings {
             if !may_read_keys(call, &finding.topic).await {
@@ -194,6 +200,19 @@ pub(super) async fn visible_statuses(call: &Call) -> Result<Vec<Status>, ErrorCo
         }
     }
     Ok(statuses)
+}
+
+/// With its salt, a reader could find the value behind a hash by trying.
+fn without_salts(settings: Settings) -> Settings {
+    let mut shown = Settings::new();
+    for (mut key, value) in settings {
+        if let Some(start) = key.find(BEFORE_SALT) {
+            key.replace_range(start + BEFORE_SALT.len().., HIDDEN);
+        }
+        // Two names may have differed only in their salts.
+        shown.entry(key).and_modify(|columns| *columns += &format!(",{value}")).or_insert(value);
+    }
+    shown
 }
 
 async fn may_read_keys(call: &Call, topic: &str) -> bool {
