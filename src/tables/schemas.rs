@@ -167,8 +167,7 @@ impl Schemas {
             origin,
         };
         // There are four caches: for keys and for values, each for own and for mirrored records.
-        let origin_index = if origin.is_some() { 1 } else { 0 };
-        let cache = &mut self.sides[side_index][origin_index];
+        let cache = &mut self.sides[side_index][usize::from(origin.is_some())];
 
         // Find `schema_key`, the bytes that name the schema: Connect's embedded schema, or a
         // frame's id. They are empty for bare JSON. A plain table, the kind that release 0.3.0 has
