@@ -444,10 +444,6 @@ fn a_permission_for_all_topics_changes_no_trusted_topic() {
         // Nor does `allow.everyone.if.no.acl.found` open the topic, once the cluster has its ACLs.
         assert!(!may(&image(&acls[6..]), "User:app", Write, topic));
     }
-    let all = image(&acls_for_all_topics("__consumer_offsets"));
-    for operation in [Delete, Alter, AlterConfigs] {
-        assert!(!may(&all, "User:app", operation, "__consumer_offsets"), "{operation:?}");
-    }
     assert!(!TrustedTopics::new(false, "_schemas", "").is_changed(
         Write,
         ResourceType::Topic,

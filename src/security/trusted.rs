@@ -1,6 +1,5 @@
 //! The *trusted* topics, whose records the product itself acts on: the notes of `vltava apply`, the
-//! positions of captures, the list of remote segments, the schemas, the audit log, and the state of
-//! the coordinators. Pure.
+//! positions of captures, the list of remote segments, the schemas and the audit log. Pure.
 //!
 //! A permission for all topics, or for a prefix, is meant for applications' topics. So it lets only
 //! administrators and nodes change a trusted topic. Anybody else needs an ACL with the topic's name.
@@ -10,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::vocabulary::{Operation, PermissionType, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
 use vltava_metadata::acls::PREFIXED;
 use vltava_protocol::acl::Acl;
-use vltava_protocol::types::{APPLIED_TOPIC, CAPTURES_TOPIC, REMOTE_LOG_TOPIC, is_internal_topic};
+use vltava_protocol::types::{APPLIED_TOPIC, CAPTURES_TOPIC, REMOTE_LOG_TOPIC};
 
 /// The operations on the cluster of which one makes a principal an administrator or a node.
 pub(crate) const ADMINISTERING: [Operation; 2] = [Operation::Alter, Operation::ClusterAction];
@@ -39,19 +38,10 @@ impl TrustedTopics {
     /// Whether `operation` on this resource changes a trusted topic.
     pub fn is_changed(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         use Operation::{Alter, AlterConfigs, Create, Delete, Write};
-        if kind != ResourceType::Topic {
-            return false;
-        }
-        let is_trusted = || {
-            matches!(name, APPLIED_TOPIC | CAPTURES_TOPIC | REMOTE_LOG_TOPIC)
-                || self.configured.iter().any(|topic| topic == name)
-        };
-        match operation {
-            Delete | Alter | AlterConfigs => is_trusted() || is_internal_topic(name),
-            // No client can write to a coordinator's topic, and any may cause its creation.
-            Write | Create => is_trusted(),
-            _ => false,
-        }
+        kind == ResourceType::Topic
+            && matches!(operation, Write | Create | Delete | Alter | AlterConfigs)
+            && (matches!(name, APPLIED_TOPIC | CAPTURES_TOPIC | REMOTE_LOG_TOPIC)
+                || self.configured.iter().any(|topic| topic == name))
     }
 }
 
