@@ -12,8 +12,11 @@ use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
 /// Every SCRAM credential, by the mechanism's number and the user's name.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ScramImage {
-    mechanisms: OrdMap<i8, OrdMap<Arc<str>, (Arc<ScramCredential>, Tenure)>>,
+    mechanisms: OrdMap<i8, Users>,
 }
+
+/// The credentials of one mechanism, by the user's name.
+type Users = OrdMap<Arc<str>, (Arc<ScramCredential>, Tenure)>;
 
 /// Stands for the time from a credential's creation to its deletion, across changes of the password.
 /// It exists only in memory, and makes no difference to whether two images are equal.

@@ -222,7 +222,7 @@ pub(super) async fn check_other_schemas(
     let why = match registry(cluster).await {
         Ok(present) if present.fingerprints(&|_| true).is_empty() => return Ok(()),
         Ok(present) => {
-            let mut lacking = present.lacking(needed).into_iter().flat_map(|(_, lines)| lines);
+            let mut lacking = present.lacking(needed).into_values().flatten();
             let Some(missing) = lacking.next() else { return Ok(()) };
             format!("the registry has other schemas, and lacks {missing}")
         }
