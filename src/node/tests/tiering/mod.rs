@@ -61,6 +61,8 @@ const AWAY: Faults = Faults {
     is_away: true,
 };
 const IP: [u8; 4] = [10, 0, 0, 1];
+/// How the key of the owner's claim begins.
+const CLAIM: &str = "owner-";
 
 fn simulate<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
     vltava_protocol::random::seed_thread(1);
@@ -148,6 +150,13 @@ impl Site {
         self.replica()?.open_view().map(|view| (view.log_start_offset(), view.local_start_offset()))
     }
 
+    /// The keys in the store, except that of the owner's claim.
+    fn objects(&self) -> Vec<String> {
+        let mut keys = self.store.keys();
+        keys.retain(|key| !key.starts_with(CLAIM));
+        keys
+    }
+
     /// Writes segments of one record each.
     async fn write(&self, segments: usize) {
         for _ in 0..segments {
@@ -170,7 +179,7 @@ impl Site {
     /// remote log metadata lists as many.
     async fn until_stored(&self, offsets: &[Offset]) {
         let stored = || {
-            let logs = self.store.keys().into_iter().filter(|key| key.ends_with(".log"));
+            let logs = self.objects().into_iter().filter(|key| key.ends_with(".log"));
             let first = |key: String| {
                 Some(split(&self.store.object(&key)?).next()?.ok()?.header().base_offset)
             };
@@ -188,7 +197,7 @@ impl Site {
             let listed: Option<usize> =
                 [0, 1].into_iter().map(|number| listed(number).flatten()).sum();
             stored() == offsets
-                && self.store.keys().len() == 3 * offsets.len()
+                && self.objects().len() == 3 * offsets.len()
                 && listed == Some(offsets.len())
         })
         .await;
@@ -252,8 +261,7 @@ fn segments_are_uploaded_leave_the_disk_and_expire() {
         site.delete_records(1).await;
         site.until_stored(&[1, 2, 3]).await;
         let size = site
-            .store
-            .keys()
+            .objects()
             .iter()
             .find(|key| key.ends_with(".log"))
             .and_then(|key| site.store.object(key));
@@ -325,7 +333,7 @@ fn the_remote_segments_of_a_deleted_topic_are_removed_even_if_its_leader_dies() 
             let begun = site.clock.monotonic();
             if dies {
                 site.kill().await;
-                assert_eq!(site.store.keys().len(), 6);
+                assert_eq!(site.objects().len(), 6);
                 site.start(&[]).await;
             }
             site.until_stored(&[]).await;
@@ -383,7 +391,7 @@ fn uploading_is_switched_off_and_on_and_then_all_remote_segments_are_deleted() {
         .await;
         site.write(1).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert_eq!(site.store.keys().len(), 3);
+        assert_eq!(site.objects().len(), 3);
         assert_eq!(site.set(&[("remote.log.copy.disable", "false")]).await, None);
         site.until_stored(&[0, 1]).await;
         let refusal = site.set(&[("remote.storage.enable", "false")]).await;
@@ -434,7 +442,7 @@ fn a_metadata_topic_that_cannot_be_created_is_reported() {
             "__remote_log_metadata cannot be read: it cannot be created",
         )
         .await;
-        assert_eq!((site.starts(), site.store.keys().len()), (Some((0, 0)), 0));
+        assert_eq!((site.starts(), site.objects().len()), (Some((0, 0)), 0));
     });
 }
 
@@ -454,7 +462,7 @@ fn the_sweep_deletes_leftovers_and_nothing_of_other_topics() {
         eventually("the remains are swept", || site.store.object(&remains).is_none()).await;
         assert!(site.clock.monotonic() - planted >= 4_000, "it might have been an upload");
         assert!(others.iter().all(|key| site.store.object(key).is_some()));
-        assert_eq!(site.store.keys().len(), 5);
+        assert_eq!(site.objects().len(), 5);
     });
 }
 
@@ -492,7 +500,7 @@ fn a_damaged_segment_is_not_uploaded_and_blocks_later_ones_until_it_expires() {
             None
         );
         site.until_problem(Severity::Attention, "00000000000000000000.log at byte 0").await;
-        assert_eq!((site.starts(), site.store.keys().len()), (Some((0, 0)), 0));
+        assert_eq!((site.starts(), site.objects().len()), (Some((0, 0)), 0));
         assert_eq!(site.set(&[("retention.ms", "1")]).await, None);
         site.until_starts((2, 2)).await;
     });
@@ -518,6 +526,6 @@ fn encrypted_records_never_reach_a_plain_bucket() {
         assert!(in_clear(site.set(&[("encryption.key", "k")]).await));
         site.until_problem(Severity::Attention, "the topic is encrypted and the bucket is not")
             .await;
-        assert!(site.store.keys().is_empty());
+        assert!(site.objects().is_empty());
     });
 }

@@ -36,8 +36,23 @@ impl Site {
         self.start(extra).await;
     }
 
-    fn lose_reports(&self) {
+    /// Loses the objects by which a node could tell that its disks are an old copy.
+    fn lose_report_and_claim(&self) {
         self.store.lose(0, |key| key.contains("/reports/")).expect("the node has written one");
+        self.store.lose(0, |key| key.starts_with(CLAIM)).expect("the node has written one");
+    }
+
+    /// Adopts the claim that the node's status names, and waits until the node owns the objects.
+    async fn adopt_claim(&self) {
+        const SETTING: &str = "object.store.adopted.claims";
+        let tier = self.node().replicas().tier().expect("it is on");
+        let named = || {
+            let mut problems = tier.problems().into_iter();
+            problems.find_map(|one| Some(one.text.split_once(&format!("{SETTING}="))?.1.to_owned()))
+        };
+        eventually("the claim is named", || named().is_some()).await;
+        assert_eq!(self.node().configure(SETTING, &named().expect("it is named")).await, None);
+        eventually("the claim is adopted", || named().is_none()).await;
     }
 }
 
@@ -69,6 +84,8 @@ fn an_old_copy_of_the_disks_deletes_no_shared_object_until_it_is_told_to() {
         site.restart_on(old, &SWEEPING).await;
         site.open().await;
         site.delete_topic().await;
+        // The claim alone is no consent to delete the objects of a run that the disks do not know.
+        site.adopt_claim().await;
         site.until_problem(Severity::Attention, "They are an old copy").await;
         rounds(10).await;
         assert_eq!(site.shared().len(), 2);
@@ -90,7 +107,7 @@ fn an_old_copy_without_any_sign_of_its_age_deletes_only_the_objects_that_it_know
         site.open().await;
         site.write(1).await;
         rounds(3).await;
-        site.lose_reports();
+        site.lose_report_and_claim();
         site.restart_on(old, &SWEEPING).await;
         site.until_problem(Severity::Notice, "1 shared objects stay").await;
         site.delete_topic().await;
@@ -183,19 +200,22 @@ fn an_old_copy_of_the_disks_keeps_remote_segments_that_it_has_not_seen_finished(
         site.store
             .set_faults(Faults { delay_max: Duration::from_millis(500), ..Faults::default() });
         site.write(1).await;
-        eventually("the upload has begun", || !site.store.keys().is_empty()).await;
+        eventually("the upload has begun", || !site.objects().is_empty()).await;
         let old = site.files.after_kill();
         site.store.set_faults(Faults::default());
         site.write(1).await;
         site.until_starts((0, 2)).await;
-        let theirs = site.store.keys();
+        // The claim is renewed meanwhile, so the old disks do not know it.
+        rounds(3).await;
+        let theirs = site.objects();
         site.restart_on(old, &[]).await;
+        site.adopt_claim().await;
         site.until_starts((0, 1)).await;
         rounds(11 * 60).await;
         assert!(theirs.iter().all(|key| site.store.object(key).is_some()));
         site.delete_topic().await;
         rounds(10).await;
-        assert_eq!(site.store.keys(), theirs[3..], "it does not know the second");
+        assert_eq!(site.objects(), theirs[3..], "it does not know the second");
     });
 }
 
