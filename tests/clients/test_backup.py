@@ -113,7 +113,7 @@ def join_streams_group(node: Node, group: str) -> None:
     member = {"group_id": group, "member_id": "m"}
     topology = {"epoch": 0, "subtopologies": [{"subtopology_id": "0", "source_topics": ["orders"]}]}
     join = member | {"process_id": "p", "rebalance_timeout_ms": 1, "topology": topology}
-    tasks = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
+    tasks: dict[str, list[object]] = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
     with closing(Connection(int(node.address.rsplit(":", 1)[1]))) as connection:
         for beat in (join | tasks, member | {"member_epoch": -1}):
             assert connection.ask("StreamsGroupHeartbeat", 0, beat)["error_code"] == 0
