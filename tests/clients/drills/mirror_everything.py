@@ -231,7 +231,8 @@ class Drill:
         """Each cluster must have moved records that came after the last check to its own bucket, and serve them."""
         problems, wanted = [], self.feed.acknowledged["archive"]
         for site in self.sites:
-            if (local := site.topic("archive").offset(EARLIEST_LOCAL)) <= self.archived or not site.store.objects:
+            has_segment = any(key.endswith(".log") for key in list(site.store.objects))
+            if (local := site.topic("archive").offset(EARLIEST_LOCAL)) <= self.archived or not has_segment:
                 problems.append(f"the disk of the {site.name} still has the records from offset {local} on")
             elif site.values("archive") != wanted:
                 problems.append(f"the {site.name} gives other records")
