@@ -131,7 +131,10 @@ pub async fn run(
     ownership: Arc<Ownership>,
 ) {
     let mut other_tasks = JoinSet::new();
-    other_tasks.spawn_local(ownership.clone().keep(lake.store.clone(), String::new()));
+    // The claim begins with the first table, so that a cluster without one leaves the store alone.
+    // The metadata does not know the tables of an external catalog.
+    let mut claim = Some(ownership.clone().keep(lake.store.clone(), String::new()));
+    let has_external_catalog = remote.is_some();
 
     // Until the broker serves, the metadata may be old, and name tables that were turned off since.
     let _ = admission.wait_for(|state| *state == Admission::Serve).await;
@@ -166,6 +169,15 @@ pub async fn run(
         // Only a topic whose settings have changed can have got a table.
         topics_with_tables.extend(image.configs.differing_topics(&previous_image.configs));
         topics_with_tables.retain(|name| tables::mode(&image, name).is_some());
+        let may_have_tables = || {
+            has_external_catalog
+                || !topics_with_tables.is_empty()
+                || tables::entries(&image).next().is_some()
+        };
+        if let Some(keeping) = claim.take_if(|_| may_have_tables()) {
+            other_tasks.spawn_local(keeping);
+        }
+
         let mut to_write = BTreeSet::new();
         for topic in topics_with_tables.iter().filter_map(|name| image.topics.by_name(name)) {
             led_before.push((topic.id, led_replicas(&context, topic)));
