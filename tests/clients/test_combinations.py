@@ -143,7 +143,7 @@ def backup_and_restore(stage: Stage) -> Check:
     def check(kind: str) -> None:
         place = str(stage.directory / f"backup-{kind}")
         keys = ("--encryption-keys", str(site.keys))
-        site.run("backup", "--to", place, "--topics", kind + ",_schemas" * (kind == "validated"), *keys)
+        site.run("backup", "--to", place, "--topics", kind, *keys)
         files = [file for file in Path(place).rglob("*") if file.is_file()]
         assert kind != "encrypted" or not any(value(kind, 0) in file.read_bytes() for file in files)
         other.run("restore", "--from", place, *keys)
