@@ -159,7 +159,7 @@ def test_a_profile_gives_its_authority_to_its_registry(tmp_path: Path) -> None:
     ("line", "code"),
     {
         "configs --alter --user ann --add-config SCRAM-SHA-512=[iterations=8192, password=Planted]": 1,
-        "configs --alter --user ann --add-config SCRAM-SHA-512=[password=two Planted]": 0,
+        "configs --alter --user ann --add-config SCRAM-SHA-512=[password=two Planted]": 1,
         "configs --alter --user ann --add-config producer_byte_rate=1;SCRAM-SHA-512=[password=Planted]": 1,
         "storage format --add-scram SCRAM-SHA-512=[name=ann, password=Planted]": 1,
         "server file --override ssl.key.password Planted": 2,
