@@ -81,7 +81,20 @@ def test_a_leader_without_its_oldest_segments_hands_over_also_after_another_rest
     assert topic.read() == values(0, 8)
 
 
+def test_a_follower_without_a_middle_segment_fetches_it_again_without_a_reader(nodes: Cluster) -> None:
+    topic = nodes.create([2, 3, 1], settings=SEGMENTED).produce(0, 8)
+    nodes.servers[3].stop()
+    remove_segments(nodes, topic, 3, slice(1, 2))
+    restart(nodes, topic, 3)
+    until("broker 3 has the records", lambda: value(2) in stored(nodes, topic, 3))
+    topic.move([3, 2, 1])
+    assert topic.read() == values(0, 8)
+
+
 def test_a_leader_without_a_middle_segment_hands_over_and_fetches_it_again(nodes: Cluster) -> None:
+    # Only a reader is to find the gap.
+    nodes.servers[3].settings["log.initial.task.delay.ms"] = 3_600_000
+    nodes.servers[3].configure()
     topic = nodes.create([3, 2, 1], settings=SEGMENTED).produce(0, 8)
     nodes.servers[3].stop()
     remove_segments(nodes, topic, 3, slice(1, 2))

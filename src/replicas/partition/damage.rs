@@ -216,7 +216,10 @@ impl Replica {
         {
             let segments = self.shared_view().segments();
             let bases = segments.iter().map(|segment| segment.base_offset());
-            return Ok(bases.rev().find(|base| *base < hole.end).map(RepairMethod::Recopy));
+            let from = bases.rev().find(|base| *base < hole.end);
+            // Any damage from there on goes with the old records.
+            self.damage.lock().take_if(|damage| from.is_some_and(|from| from <= damage.from));
+            return Ok(from.map(RepairMethod::Recopy));
         }
 
         let mut damage = self.damage.lock();

@@ -16,7 +16,7 @@ use super::machine::Copies;
 use super::replica::Replica;
 use vltava_log::files::page_cache::cached_only;
 use vltava_log::view::PartitionView;
-use vltava_protocol::error::ErrorCode;
+use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::{NONE, NodeId, Offset};
 use vltava_runtime::faults;
 
@@ -188,8 +188,17 @@ impl Replica {
         for pair in self.shared_view().segments().windows(2) {
             let offsets = pair[0].base_offset()..pair[1].base_offset();
             if self.hole().is_some() || self.check_holes(offsets, false).await.is_err() {
-                return;
+                break;
             }
+        }
+
+        // A leader hands over by itself. A follower leaves the in-sync set to fetch the records again.
+        if let Some(hole) = self.hole()
+            && !self.leads()
+            && self.redundancy().may_recopy
+        {
+            let error = Error::Corrupt(format!("the offsets {hole:?} are missing"));
+            self.report_damage(hole.end - 1, &error);
         }
     }
 
