@@ -111,7 +111,10 @@ def test_apis_keep_their_versions(release: Path, upgraded: tuple[DataNode, list[
 
 
 def test_paths_keep_their_answers(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
-    check(release, "paths", lambda: released_offers.paths(upgraded[0]))
+    # The deletions in the release's data are older than their window for undo, and go soon after the start.
+    upgraded[0].tool("topics --create --topic mistake")
+    upgraded[0].tool("topics --delete --topic mistake")
+    check(release, "paths", lambda: released_offers.paths(upgraded[0]), seconds=20)
 
 
 def test_reports_keep_their_fields(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
