@@ -22,7 +22,9 @@ Fields = dict[str, Any]
 
 @pytest.fixture(scope="module")
 def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
-    node = Dev(str(tmp_path_factory.mktemp("copies") / "data"), "iceberg.commit.interval.ms=100").start()
+    # Some records have timestamps of 1970, which the first check of retention would delete in the middle of a test.
+    settings = ["iceberg.commit.interval.ms=100", "log.retention.ms=-1"]
+    node = Dev(str(tmp_path_factory.mktemp("copies") / "data"), *settings).start()
     try:
         yield node
     finally:
