@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::plan::Plan;
 use vltava_client::admin::groups;
 use vltava_client::{ClientError, Cluster, usage};
+use vltava_protocol::tables;
 use vltava_protocol::types::Millis;
 
 /// The longest search for the members of groups.
@@ -34,6 +35,8 @@ impl Plan {
                 client_ids.insert(identity.client_id);
             }
         }
+        // The writer of a table tells the two topics apart by their ids.
+        client_ids.remove(tables::CLIENT_ID);
         if client_ids.is_empty() {
             return;
         }
