@@ -143,7 +143,7 @@ def test_a_masked_field_reaches_a_table_only_with_the_permission(site: Lake) -> 
     with pytest.raises(ForbiddenError, match="the tag PII is not masked"):
         site.readers("bob").table("customers")
     site.put("customers", [person(schema_id + 20, 3)])
-    until_problem(site.address, "up to five minutes: the topic is masked")
+    until_problem(site.address, "for a schema: the topic is masked")
     assert writer_of(site, "customers")["rows"] == 4
 
 
