@@ -144,6 +144,7 @@ class Site(Nodes):
         settings = {"bootstrap.servers": self.address, "security.protocol": self.plan.security}
         if self.plan.has_logins:
             settings |= {"sasl.mechanism": SCRAM, "sasl.jaas.config": jaas(user)}
+        if self.plan.security == "SASL_SSL":
             settings |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": str(self.certs / "trust.pem")}
         return settings
 
