@@ -95,7 +95,7 @@ def live(world: World, options: argparse.Namespace) -> None:
     names = [name for name in options.only if name not in options.without]
     dice, began, storms = Random(options.seed), time.monotonic(), 0
     world.begin()
-    while time.monotonic() - began < 60 * options.minutes:
+    while storms == 0 or time.monotonic() - began < 60 * options.minutes:
         storms += 1
         done = storm(world, names, dice, with_upgrade=storms == 2 and options.earlier is not None)
         world.journal.write("calm", "begins")
