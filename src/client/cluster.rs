@@ -3,7 +3,7 @@
 //!
 //! Serves one caller at a time. Retries transient errors, with growing backoff, until a deadline.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -93,6 +93,8 @@ pub struct Cluster {
     is_for_controllers: bool,
     /// The address of the node that gets the requests which any node could answer.
     only: Option<String>,
+    /// The nodes that are known not to answer. Requests for them fail at once.
+    avoided: BTreeSet<NodeId>,
     /// The connection to the controller that was last believed to be active.
     active_controller: Option<Arc<Connection>>,
 }
@@ -108,6 +110,7 @@ impl Cluster {
         });
         Self {
             only: None,
+            avoided: BTreeSet::new(),
             bootstrap: bootstrap.collect(),
             settings,
             deadline,
@@ -157,6 +160,19 @@ impl Cluster {
         self.only = address;
     }
 
+    /// Makes the requests for these nodes fail at once, instead of waiting for their time limits.
+    pub fn avoid(&mut self, silent: BTreeSet<NodeId>) {
+        self.avoided = silent;
+    }
+
+    /// Fails if the node at `address` is avoided.
+    fn check_not_avoided(&self, address: &str) -> Result<(), ClientError> {
+        let mut avoided = self.avoided.iter().filter_map(|id| self.nodes.get(id));
+        let Some(node) = avoided.find(|node| node.address() == address) else { return Ok(()) };
+        let why = format!("broker {} does not answer", node.id);
+        Err(ClientError::api(ErrorCode::BrokerNotAvailable.code(), Some(why)))
+    }
+
     /// Treats the bootstrap addresses as controllers. [`Cluster::ask`] then asks the active one.
     pub fn for_controllers(self) -> Self {
         Self { is_for_controllers: true, ..self }
@@ -202,6 +218,7 @@ impl Cluster {
 
     /// A connection to `address`, which need not be known from metadata.
     pub async fn connect(&mut self, address: &str) -> Result<Arc<Connection>, ClientError> {
+        self.check_not_avoided(address)?;
         if let Some(connection) = self.connected(address) {
             return Ok(Arc::clone(connection));
         }
@@ -268,6 +285,7 @@ impl Cluster {
         loop {
             let known = self.nodes.values().map(Node::address);
             let mut addresses: Vec<_> = known.chain(self.bootstrap.iter().cloned()).collect();
+            addresses.retain(|address| self.check_not_avoided(address).is_ok());
             if let Some(open) = addresses.iter().find_map(|address| self.connected(address)) {
                 return Ok(Arc::clone(open));
             }
@@ -361,7 +379,9 @@ impl Cluster {
                 .remove(&address)
                 .filter(|connection| connection.is_open() && !connection.is_late());
             let settings = self.settings.clone();
+            let allowed = self.check_not_avoided(&address);
             timeout(limit, async move {
+                allowed?;
                 let connection = match open {
                     Some(open) => open,
                     None => Arc::new(Connection::open(&address, settings).await?),

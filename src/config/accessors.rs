@@ -114,6 +114,7 @@ accessors! {
     pub(super) controller_quorum_bootstrap_servers_list: list = "controller.quorum.bootstrap.servers";
     pub controller_quorum_append_linger_ms: i32 = "controller.quorum.append.linger.ms";
     pub controller_quorum_auto_format_enable: bool = "controller.quorum.auto.format.enable";
+    pub controller_quorum_former_voters: list = "controller.quorum.former.voters";
     pub controller_quorum_auto_join_enable: bool = "controller.quorum.auto.join.enable";
     pub controller_quorum_election_backoff_max_ms: i32 = "controller.quorum.election.backoff.max.ms";
     pub controller_quorum_election_timeout_ms: i32 = "controller.quorum.election.timeout.ms";

@@ -1,7 +1,7 @@
 //! Settings: `server.properties` becomes a checked [`Config`], a topic's settings a [`LogConfig`]. The tables of all
 //! keys.
 //!
-//! Nothing here reads a clock, opens a socket or looks up a name. Only `source.rs` and `providers.rs` read files.
+//! Nothing here reads a clock, opens a socket or looks up a name. `user_file.rs` reads files, for all crates.
 //!
 //! # From a file to a `Config`
 //!
@@ -64,6 +64,7 @@ pub mod strimzi;
 mod testing;
 mod tiered;
 pub mod topic_rules;
+pub mod user_file;
 mod value;
 pub mod vault;
 

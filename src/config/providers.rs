@@ -396,7 +396,7 @@ impl Providers<'_> {
         if mode & 0o004 != 0 {
             self.world_readable_files.push(file.display().to_string());
         }
-        fs::read(&real).map_err(|error| error.to_string())
+        crate::user_file::read(&real).map_err(|error| error.to_string())
     }
 }
 

@@ -203,7 +203,7 @@ fn is_container(variables: &BTreeMap<String, String>) -> bool {
 }
 
 fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
-    let bytes = std::fs::read(path).map_err(Error::io(path.display()))?;
+    let bytes = crate::user_file::read(path).map_err(Error::io(path.display()))?;
     let settings = parse_properties(&bytes)
         .map_err(|why| Error::Config(format!("{}: {why}", path.display())))?;
     Ok(settings.into_iter().collect_map())

@@ -7,6 +7,8 @@ use crate::wire::stored::metadata::AccessControlEntryRecord;
 
 /// The start of the topic names that stand for roles. No real topic has a slash in its name.
 pub const ROLES: &str = "/roles/";
+/// The start of the topic names that stand for subjects of the schema registry.
+pub const SUBJECTS: &str = "/subjects/";
 /// The start of the topic names that stand for the masked fields of a topic.
 pub const TAGS: &str = "/tags/";
 

@@ -239,7 +239,7 @@ pub struct Check {
     pub unproven: u64,
     /// The topics and the Iceberg tables that differ.
     pub findings: Vec<Finding>,
-    /// The tables whose topics are not meant to equal them, each with the reason.
+    /// The tables, and the parts of tables, that no check can compare, each with the reason.
     pub skipped: Vec<String>,
     /// The tables that should have been compared and were not, each with the reason.
     pub failures: Vec<String>,

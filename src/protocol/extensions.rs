@@ -80,6 +80,8 @@ pub mod tag {
     /// Empty, in Metadata for all topics: asks for those too that the user may not describe, each with its error. The
     /// response has the field if it names them, which needs `Describe` on the cluster, as DescribeLogDirs does.
     pub const HIDDEN_TOPICS: u32 = 30_393;
+    /// Empty, in OffsetCommit and InitProducerId: an administrator has given the order, and no client of the data.
+    pub const BY_ADMIN: u32 = 30_463;
     /// In DescribeLogDirs: asks which topics have encrypted files on the broker. The response has their names, with
     /// commas between them.
     pub const ENCRYPTED: u32 = 30_487;
@@ -116,6 +118,9 @@ pub mod tag {
     /// In DescribeLogDirs: asks for the captures, and returns them. In IncrementalAlterConfigs: the change of a
     /// capture, and what its examination has found ([`crate::captures`]).
     pub const CAPTURES: u32 = 30_410;
+    /// In a broker's CreateDelegationToken, and in the token's record: a byte each for the places that have the owner
+    /// and the requester (`metadata::access::UserSource`).
+    pub const USER_SOURCES: u32 = 30_488;
 }
 
 /// Supported features in the registrations of nodes. They are never finalized. A controller of Kafka stores them too,

@@ -1,14 +1,23 @@
-//! Tests whether a JSON document has a field with a given path and value. Pure.
+//! The conditions of a search for records: a text, or a field of JSON with a given path and value. Pure.
 
 use std::collections::BTreeMap;
 
 use regex::{Regex, RegexBuilder};
 use serde_json::value::RawValue;
 
-/// The longest path, and the longest value.
+/// The longest text, the longest path, and the longest value. A longer one can make a search very slow.
 const TEXT_BYTES_MAX: usize = 1_000;
 /// How many objects and lists deep a field is looked for. Each level reads its text again.
 const DEPTH_MAX: usize = 16;
+
+/// The pattern that finds `text` anywhere, in upper or lower case.
+pub fn text_pattern(text: &str) -> Result<regex::bytes::Regex, String> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(format!("The text to find has more than {TEXT_BYTES_MAX} bytes."));
+    }
+    let mut pattern = regex::bytes::RegexBuilder::new(&regex::escape(text));
+    pattern.case_insensitive(true).build().map_err(|error| error.to_string())
+}
 
 /// Whether a search tells upper case from lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +80,10 @@ impl Field {
         // The exact form of a readable field must not be searched for a text, which could match the
         // wrapper of a union, or the bytes of a decimal.
         let has_path = is_at(readable, Some(&self.path), &Wanted::Any, DEPTH_MAX);
+        // Protobuf's JSON has `orderId` for the field that its schema calls `order_id`.
+        if !has_path && is_at(readable, Some(&camel_case(&self.path)), &self.value, DEPTH_MAX) {
+            return true;
+        }
         let wanted = match self.number {
             _ if !has_path => self.value.clone(),
             Some(number) => Wanted::Number(number),
@@ -84,6 +97,18 @@ impl Field {
         serde_json::from_slice::<&RawValue>(json)
             .is_ok_and(|json| is_at(json.get(), Some(&self.path), &self.value, DEPTH_MAX))
     }
+}
+
+/// Drops each underscore, and makes the letter after it a capital.
+fn camel_case(path: &str) -> String {
+    let mut words = path.split('_');
+    let mut joined = words.next().unwrap_or_default().to_owned();
+    for word in words {
+        let mut letters = word.chars();
+        joined.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        joined.extend(letters);
+    }
+    joined
 }
 
 /// Whether the JSON text `json` has the wanted field, with a value that is `wanted`.
@@ -169,8 +194,14 @@ mod tests {
     }
 
     #[test]
+    fn a_text_to_find_is_short() {
+        assert!(text_pattern("ü.").expect("it is short").is_match("GRÜ.N".as_bytes()));
+        assert!(text_pattern(&"a".repeat(TEXT_BYTES_MAX + 1)).is_err());
+    }
+
+    #[test]
     fn a_decoded_field_is_found_as_either_form_shows_it() {
-        let readable = r#"{"coupon": "X", "day": "1970-01-08", "price": 0.49}"#;
+        let readable = r#"{"coupon": "X", "day": "1970-01-08", "price": 0.49, "orderId": 3}"#;
         let exact = r#"{"coupon": {"string": "X"}, "day": 7, "price": "1"}"#;
         for (path, value, is_found) in [
             ("coupon", "X", true),
@@ -180,6 +211,7 @@ mod tests {
             ("day", "7", true),
             ("price", "0.49", true),
             ("price", "1", false),
+            ("order_id", "3", true),
         ] {
             let field = Field::new(path, Some(value), Case::Exact).expect("it is short");
             let found = field.is_in_decoded(readable, || Some(exact.to_owned()));

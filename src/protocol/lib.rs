@@ -47,7 +47,10 @@ pub mod encoding;
 /// Text for people and from people.
 pub mod text;
 
-/// The search for a field of JSON.
+// The commands and the SQL that messages advise.
+pub mod advice;
+
+/// The search for a text, or for a field of JSON.
 pub mod field;
 
 // The encoding of certificates, of keys, and of Kerberos.
@@ -102,6 +105,9 @@ pub mod usage;
 // Iceberg tables, as nodes and tools speak of them.
 pub mod tables;
 pub mod tenants;
+
+// Sizes and spans of time with their units.
+pub mod amounts;
 
 // Captures of PostgreSQL databases, as nodes and tools speak of them.
 pub mod captures;

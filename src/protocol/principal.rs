@@ -8,6 +8,8 @@ use std::sync::Arc;
 use crate::extensions::tag;
 use crate::wire::stored::principal::DefaultPrincipalData;
 
+/// The start of a principal that names a user.
+pub const USER: &str = "User:";
 /// The start of a principal that names a group.
 pub const GROUP: &str = "Group:";
 /// The start of a principal that names a role.
@@ -20,6 +22,12 @@ pub const GROUP_BYTES_MAX: usize = 512;
 /// Whether a principal of an ACL names a group or a role.
 pub fn is_group_or_role(principal: &str) -> bool {
     principal.starts_with(GROUP) || principal.starts_with(ROLE)
+}
+
+/// The name under which a user has its quotas and passwords. Lists show a user as `User:alice`, so
+/// people type that too.
+pub fn user_name(typed: &str) -> &str {
+    typed.strip_prefix(USER).filter(|name| !name.is_empty()).unwrap_or(typed)
 }
 
 /// The groups of one login. Two logins of a user may have different ones. Cheap to clone.

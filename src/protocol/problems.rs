@@ -61,6 +61,8 @@ pub enum Code {
     MasterKeyMissing,
     /// Vault no longer gives a master key that the node still has.
     MasterKeyUnconfirmed,
+    /// Records from before their topic's master key cannot be encrypted.
+    RecordsUnencrypted,
     /// Two nodes have different histories of the metadata.
     OtherHistory,
     /// The cluster has two quorums of controllers.
@@ -185,6 +187,7 @@ impl Code {
         Self::DiskHangs,
         Self::MasterKeyMissing,
         Self::MasterKeyUnconfirmed,
+        Self::RecordsUnencrypted,
         Self::OtherHistory,
         Self::SecondQuorum,
         Self::NoController,
@@ -262,6 +265,7 @@ impl Code {
             }
             Self::RecordsSetAside
             | Self::RecordsMissing
+            | Self::RecordsUnencrypted
             | Self::JournalIncomplete
             | Self::Unreadable
             | Self::ReplicasDiffer

@@ -17,12 +17,19 @@ use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
 
 /// The client id of the writers.
 pub const CLIENT_ID: &str = "vltava-tables";
+
+/// A table's property that lists the tables of its topic's deleted namesakes, which an operator keeps on purpose.
+pub const SUCCEEDS: &str = "vltava.succeeds";
 /// The name of the setting that has an entry before and after a [`swap`].
 const SWAP: &str = "swap";
 /// The most bytes of a table's name and its two entries.
 const SWAP_BYTES_MAX: usize = 16_384;
 /// The end of the name of a metadata file.
 pub const METADATA_ENDING: &str = ".metadata.json";
+
+/// The line in the report of [`Task::KeepProperties`] about erasures that have left no notes.
+pub const ERASED_ROWS_RETURN: &str =
+    "Rows were erased from it. A new table gets them again, if the topic still has their records.";
 
 /// The value of the header [`MASKED`](crate::extensions::header::MASKED) that tells a writer that the record's schema
 /// is unknown, and may still come.
@@ -132,6 +139,9 @@ pub struct Writing {
     /// The reasons why a table of last values may differ from its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale: Option<String>,
+    /// The table's property [`SUCCEEDS`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub succeeds: Option<String>,
     /// The reason why the last turns have failed.
     pub failure: Option<String>,
 }

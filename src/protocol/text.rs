@@ -1,48 +1,46 @@
-//! Text between programs and people: names that clients have chosen, words that people have mistyped, and amounts.
+//! Text between programs and people: names that clients have chosen, and words that people have mistyped.
 
 use std::borrow::Cow;
-use std::fmt::{self, Write};
+use std::fmt;
 
 use crate::types::Millis;
 
-/// The units of time, in milliseconds.
-const SPANS: [(&str, i64); 7] = [
-    ("ms", 1),
-    ("s", 1_000),
-    ("m", 60_000),
-    ("min", 60_000),
-    ("h", 3_600_000),
-    ("d", 86_400_000),
-    ("w", 604_800_000),
-];
-/// The units of size, in bytes and in lower case.
-const SIZES: [(&str, i64); 9] = [
-    ("b", 1),
-    ("kb", 1_000),
-    ("mb", 1_000_000),
-    ("gb", 1_000_000_000),
-    ("tb", 1_000_000_000_000),
-    ("kib", 1 << 10),
-    ("mib", 1 << 20),
-    ("gib", 1 << 30),
-    ("tib", 1 << 40),
-];
+/// Whether `letter` is invisible, ends a line, or changes how a terminal shows the text after it.
+pub fn is_unprintable(letter: char) -> bool {
+    // These are the spaces without width, the separators of lines, and the changes of direction.
+    let is_layout = matches!(
+        letter,
+        '\u{200b}' | '\u{2060}' | '\u{feff}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    letter.is_control() || is_layout
+}
 
-/// Prints a name that a client chose on one line. Control characters are escaped, so that no name can forge a line.
+/// A name that a client chose. It is printed on one line, with its unprintable characters escaped,
+/// so that no name can forge a line or pass for another.
 #[derive(Clone, Copy, Debug)]
 pub struct OnOneLine<'a>(pub &'a str);
 
 impl fmt::Display for OnOneLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.chars().try_for_each(|c| {
-            if c.is_control() { write!(f, "{}", c.escape_default()) } else { f.write_char(c) }
-        })
+        if !self.0.contains(is_unprintable) {
+            return f.pad(self.0);
+        }
+
+        let mut escaped = String::with_capacity(self.0.len());
+        for letter in self.0.chars() {
+            if is_unprintable(letter) {
+                escaped.extend(letter.escape_default());
+            } else {
+                escaped.push(letter);
+            }
+        }
+        f.pad(&escaped)
     }
 }
 
 /// Escapes the characters that control a terminal, but not line ends and tabs. JSON keeps its meaning.
 pub fn for_terminal(text: &str) -> Cow<'_, str> {
-    let is_unsafe = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    let is_unsafe = |letter: char| is_unprintable(letter) && !matches!(letter, '\n' | '\t');
     if !text.contains(is_unsafe) {
         return text.into();
     }
@@ -78,15 +76,6 @@ pub fn span(ms: Millis) -> String {
         seconds @ ..172_800 => format!("{} h", seconds / 3_600),
         seconds => format!("{} days", seconds / 86_400),
     }
-}
-
-/// Quotes a word for a shell.
-pub fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:/@=,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// The Levenshtein distance between two names: the number of letters to insert, delete or replace.
@@ -146,24 +135,6 @@ fn rank_suggestion(typed: &str, word: &str) -> Option<usize> {
     (edits <= edits_max).then_some(edits)
 }
 
-/// The milliseconds of a span of time with its unit, such as `15m` or `7d`.
-pub fn parse_span(text: &str) -> Option<Millis> {
-    with_unit(text, &SPANS)
-}
-
-/// The bytes of a size with its unit, such as `50MB` or `1GiB`.
-pub fn parse_size(text: &str) -> Option<i64> {
-    with_unit(&text.to_lowercase(), &SIZES)
-}
-
-/// Parses a whole number followed by one of `units`, and multiplies it by that unit's factor.
-fn with_unit(text: &str, units: &[(&str, i64)]) -> Option<i64> {
-    let text = text.trim();
-    let (count, unit) = text.split_at(text.find(|letter: char| !letter.is_ascii_digit())?);
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    count.parse::<i64>().ok()?.checked_mul(*factor)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,6 +142,7 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(OnOneLine("g\u{1b}[2J\né").to_string(), "g\\u{1b}[2J\\né");
+        assert_eq!(format!("{:12}|", OnOneLine("a\u{202e}b")), "a\\u{202e}b  |");
         assert_eq!(for_terminal("g\u{1b}[2J\r\u{9b}é\t\n"), "g\\u001b[2J\\u000d\\u009bé\t\n");
     }
 
@@ -186,20 +158,5 @@ mod tests {
             assert_eq!(did_you_mean(typed, known), format!(" Did you mean {meant}?"));
         }
         assert_eq!(did_you_mean("--all", known), "");
-    }
-
-    #[test]
-    fn amounts_need_a_whole_number_and_a_unit() {
-        assert_eq!(
-            ["7d", "15 min", "250ms"].map(parse_span),
-            [604_800_000, 900_000, 250].map(Some)
-        );
-        assert_eq!(
-            ["50MB", "1 GiB", "2kb"].map(parse_size),
-            [50_000_000, 1 << 30, 2_000].map(Some)
-        );
-        for text in ["", "7", "d", "-1h", "1.5h", "1M", "9999999999999999d", "7 days"] {
-            assert_eq!((parse_span(text), parse_size(text)), (None, None), "{text}");
-        }
     }
 }

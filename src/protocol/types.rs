@@ -42,6 +42,10 @@ pub const SHARE_TOPIC: &str = "__share_group_state";
 /// The topic of the remote log metadata.
 pub const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 
+/// The longest name of a topic. A directory's name has at most 255 characters, and must hold the topic's name, `-`, the
+/// partition's number, and a suffix.
+pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
+
 /// Whether `topic` is one of those that clients may not write to.
 pub fn is_internal_topic(topic: &str) -> bool {
     matches!(topic, OFFSETS_TOPIC | TRANSACTION_TOPIC | SHARE_TOPIC)

@@ -1,7 +1,7 @@
 //! The parser of our own commands, and of the tools whose command lines Kafka reads with argparse4j.
 //!
-//! Long options may be abbreviated, and short ones joined. A tool runs *under Kafka's names* if it was
-//! started as one of Kafka's scripts, such as `kafka-features.sh`. Then the options of a command must
+//! Long options may be abbreviated, short ones joined, and `--` ends them. A tool runs *under Kafka's names* if it
+//! was started as one of Kafka's scripts, such as `kafka-features.sh`. Then the options of a command must
 //! stand before its sub-command. A *profile* is a stored file that names a cluster and a login.
 
 use std::collections::BTreeMap;
@@ -113,6 +113,7 @@ impl Program {
             program: self,
             parent: None,
             latest_option: None,
+            has_options_ended: false,
             args: args.iter(),
             parsed: Parsed::default(),
         };
@@ -202,6 +203,8 @@ struct Parser<'a> {
     parent: Option<&'a Program>,
     /// The name of the latest option, which the error about a stray word mentions.
     latest_option: Option<&'static str>,
+    /// Whether `--` has been read, after which a word that begins with a dash is an argument too.
+    has_options_ended: bool,
     args: std::slice::Iter<'a, String>,
     parsed: Parsed,
 }
@@ -213,7 +216,9 @@ impl Parser<'_> {
     /// Reads all arguments. It stops at a sub-command, and returns it.
     fn run(&mut self) -> ParseResult<Option<String>> {
         while let Some(arg) = self.args.next() {
-            if !is_option(arg) {
+            if arg == "--" && !self.has_options_ended {
+                self.has_options_ended = true;
+            } else if self.has_options_ended || !is_option(arg) {
                 if !self.program.commands.is_empty() {
                     return Ok(Some(arg.clone()));
                 }
@@ -298,7 +303,11 @@ impl Parser<'_> {
         let letters = arg.trim_start_matches('-');
         for (index, letter) in letters.char_indices() {
             let Some(option) = self.program.flag(&format!("-{letter}")) else {
-                return Err(Some(self.program.unknown_option(arg)));
+                let mut why = self.program.unknown_option(arg);
+                if !self.program.operands.is_empty() {
+                    why += " If it is a name, give it last, after --.";
+                }
+                return Err(Some(why));
             };
             match option.takes() {
                 _ if option.name() == "help" => return Err(None),
@@ -427,6 +436,15 @@ mod tests {
         assert!(
             matches!(parse("-s x stop --help"), Err(Stop::Help(text)) if text.starts_with("Stops."))
         );
+    }
+
+    #[test]
+    fn two_dashes_end_the_options() {
+        let args = ["-b", "h:1", "--seconds", "2m", "group", "--", "-billing", "--json", "--"];
+        let parsed = crate::help::commands::cluster::WHY.parse(&args.map(str::to_owned));
+        let parsed = parsed.expect("sense");
+        assert_eq!(parsed.arguments, ["group", "-billing", "--json", "--"]);
+        assert_eq!((parsed.has("json"), parsed.value("seconds")), (false, Some("120")));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use crate::convention::is_kafkas;
 use crate::help::{Opt, Program, Takes};
+use vltava_protocol::amounts::Unit;
 use vltava_protocol::types::Address;
 
 const LETTERS: [(&str, &str); 3] = [("-t", "topic"), ("-g", "group"), ("-c", "command-config")];
@@ -147,9 +148,14 @@ pub(crate) fn subject(
 /// The value of an option as the tool reads it: with plain numbers, and with a port for each broker.
 pub(crate) fn value(option: &Opt, text: String) -> String {
     if option.flags().any(|flag| flag == "-b") {
-        with_ports(&text)
-    } else {
-        crate::amounts::convert_option(option.value(), text)
+        return with_ports(&text);
+    }
+    // The placeholder in the help gives the unit.
+    match option.value().map(|placeholder| placeholder.trim_matches(['[', ']'])) {
+        Some("MS") => Unit::Millis.convert(text),
+        Some("SECONDS") => Unit::Seconds.convert(text),
+        Some("BYTES") => Unit::Bytes.convert(text),
+        _ => text,
     }
 }
 

@@ -9,11 +9,10 @@
 //! * `profiles/` completes a line that names no cluster.
 //! * `guesses.rs`: other spellings of a command line. `secrets.rs`: what is never repeated.
 //! * `convention.rs`: Kafka's exit codes under Kafka's names.
-//! * `output.rs` prints, `exception.rs` has errors, and `amounts.rs` reads `7d` and `50MB`.
+//! * `output.rs` prints, and `exception.rs` has errors.
 //! * `clients/`: Java's client properties, and the client of the schema registry.
 //! * `reassignments/` moves replicas, and throttles the moves.
 
-pub mod amounts;
 pub mod argparse;
 pub mod clients;
 pub mod convention;
@@ -33,7 +32,7 @@ pub mod time;
 pub mod tool;
 pub mod user_file;
 
-pub use output::{complain, exit_code, say};
+pub use output::{complain, exit_code, say, say_line};
 
 /// The name of a command, and the function that takes the arguments after the name and returns the exit code.
 pub type Command = (&'static str, fn(&[String]) -> i32);

@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::{convention, secrets};
-use vltava_protocol::text::for_terminal;
+use vltava_protocol::text::{OnOneLine, for_terminal};
 
 static HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
@@ -15,10 +15,17 @@ pub fn say(text: &str) {
     control(std::io::stdout().lock(), &for_terminal(text));
 }
 
-/// As [`say`], for a result that is worthless unless all of it arrives.
+/// Writes one line to standard output. No name in it can begin another.
+pub fn say_line(text: &str) {
+    say(&format!("{}\n", OnOneLine(text)));
+}
+
+/// Writes an export to standard output. It is worthless unless all of it arrives, and is changed
+/// only for a terminal.
 pub fn say_all(text: &str) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
-    out.write_all(for_terminal(text).as_bytes())?;
+    let text = if out.is_terminal() { for_terminal(text) } else { text.into() };
+    out.write_all(text.as_bytes())?;
     out.flush()
 }
 

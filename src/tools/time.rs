@@ -40,7 +40,7 @@ pub fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
     let time = match text.parse::<Millis>() {
         Ok(number @ (0 | 100_000_000_000..)) => Some(number),
         Ok(_) => None,
-        Err(_) => vltava_protocol::text::parse_span(text).map(|age| now.saturating_sub(age)),
+        Err(_) => vltava_protocol::amounts::parse_span(text).map(|age| now.saturating_sub(age)),
     };
     Some(time.or_else(|| calendar::captured(&PATTERN.captures(text)?))?.max(0))
 }
@@ -72,7 +72,7 @@ mod tests {
         ] {
             assert_eq!(parse_moment(text, now), Some(now - before_ms), "{text}");
         }
-        for text in ["15", "1000000003", "-1h", "1.5h", "2001-02-30", "09/09/2001", ""] {
+        for text in ["15", "1000000003", "-1h", "1,5h", "2001-02-30", "09/09/2001", ""] {
             assert_eq!(parse_moment(text, now), None, "{text}");
         }
     }

@@ -116,6 +116,9 @@ pub fn small_topic(name: &str) -> CreateTopicsRequest {
 
 /// A table as Kafka's tools print it: padded columns, each followed by a tab.
 pub fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
+    let escaped =
+        |row: &Vec<String>| Vec::from_iter(row.iter().map(|cell| OnOneLine(cell).to_string()));
+    let rows = Vec::from_iter(rows.iter().map(escaped));
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
         cells.chain(headers.get(column).map(|header| header.len())).max().unwrap_or(0)
@@ -128,9 +131,8 @@ pub fn table(headers: &[&str], rows: &[Vec<String>]) -> String {
     };
 
     let mut text = line(&mut headers.iter().copied());
-    for row in rows {
-        let cells = Vec::from_iter(row.iter().map(|cell| OnOneLine(cell).to_string()));
-        text += &line(&mut cells.iter().map(String::as_str));
+    for row in &rows {
+        text += &line(&mut row.iter().map(String::as_str));
     }
     text
 }
@@ -182,7 +184,7 @@ pub fn outcome(outcome: Result<(), Stop>, usage: &Usage) -> i32 {
 
 /// The properties of a file, as `--command-config` names it.
 pub fn read_properties(path: &str) -> Result<Properties, Exception> {
-    parse_properties(&user_file::read(path)?).map_err(Exception::plain)
+    parse_properties(&user_file::read_settings(path)?).map_err(Exception::plain)
 }
 
 /// The properties that options such as `--command-property` give: `name=value`, or a name alone.

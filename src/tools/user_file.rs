@@ -1,19 +1,30 @@
 //! Files that users name on the command line: their bytes or their text, or what is wrong with them.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::options::Exception;
 use vltava_protocol::encoding;
 
 /// The most that is read of a file; the largest plans for a cluster take some 50 MB.
-const BYTES_MAX: u64 = 256 << 20;
+pub const BYTES_MAX: u64 = 256 << 20;
 
 /// A file's bytes. The error names the file and the cause.
 pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
     let path = path.as_ref();
     read_up_to(path, BYTES_MAX).map_err(|error| refusal(path, &error))
+}
+
+/// The bytes of a file of settings or passwords, which has a lower limit.
+pub fn read_settings(path: impl AsRef<Path>) -> Result<Vec<u8>, Exception> {
+    let path = path.as_ref();
+    vltava_config::user_file::read(path).map_err(|error| refusal(path, &error))
+}
+
+/// The bytes of a file that a node has written. It may have any size, but a pipe or a device has the usual limit.
+pub fn read_stored(path: &Path) -> io::Result<Vec<u8>> {
+    if path.is_file() { std::fs::read(path) } else { read_up_to(path, BYTES_MAX) }
 }
 
 /// A file's text, as Kafka's `Utils.readFileAsString` reads it, or in UTF-16.
@@ -36,14 +47,9 @@ pub fn refusal(path: &Path, error: &io::Error) -> Exception {
     })
 }
 
-fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > bytes_max {
-        let why = format!("larger than {} MiB", bytes_max >> 20);
-        return Err(io::Error::new(ErrorKind::FileTooLarge, why));
-    }
-    Ok(bytes)
+/// The bytes of a file that may have at most `bytes_max`, a whole number of MiB.
+pub fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    vltava_config::user_file::read_up_to(File::open(path)?, bytes_max)
 }
 
 /// The bytes before the first that is not UTF-8.

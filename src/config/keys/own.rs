@@ -62,6 +62,9 @@ pub static OWN: &[Key] = keys! {
     "controller.quorum.auto.format.enable": Boolean = "false", Any, Medium, ReadOnly,
         "Whether a node with an empty disk asks the controllers in controller.quorum.bootstrap.servers for the \
          cluster, and formats the disk itself. A controller then also replaces its former self among the voters.";
+    "controller.quorum.former.voters": List = "", List, Low, ReadOnly,
+        "The ids in the former controller.quorum.voters, to confirm that no controller runs with that list any more. \
+         Without it, a controller does not start after a change of several voters at once.";
     "default.leader.racks": List = "", ListOfAtMost(LEADER_RACKS_MAX), Medium, ClusterWide,
         "The leader.racks of topics that have none of their own: the racks in which leaders are kept, the best first.";
     "deletions.paused": Boolean = "false", Any, High, ClusterWide,
@@ -159,7 +162,8 @@ pub static OWN: &[Key] = keys! {
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,
         "The format of the node's own log: text, or one JSON object per line.";
     "login.shared.users": List = "", List, Medium, ReadOnly,
-        "The names of super users and of users with a SCRAM password that may also log in by LDAP or single sign-on.";
+        "The super users and users with a password in the cluster who are the same persons as their namesakes in LDAP \
+         or single sign-on. They may log in there, and get the directory's groups. *: all except super users.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "The address of the monitoring endpoints (GET /metrics, /status, /healthz, /readyz): host:port, or :port for \
          every address. Empty: disabled.";

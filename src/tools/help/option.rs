@@ -26,6 +26,8 @@ pub struct Opt {
     /// The property of a profile that stands for this option, if the option has no `-b`.
     pub(super) in_profile: Option<&'static str>,
     pub(crate) ignores_variables: bool,
+    /// Whether the value is a file of client properties, although the option's name does not say so.
+    pub(crate) is_client_file: bool,
 }
 
 /// Declares an option. `form` has its names and then its value: `--json`, `--config -c FILE`, `--state [STATES]` if
@@ -39,6 +41,7 @@ pub const fn opt(form: &'static str, text: &'static str) -> Opt {
         is_newer: false,
         in_profile: None,
         ignores_variables: false,
+        is_client_file: false,
     }
 }
 
@@ -73,6 +76,11 @@ impl Opt {
     /// then name a cluster, not a variable.
     pub const fn ignores_variables(self) -> Self {
         Self { ignores_variables: true, ..self }
+    }
+
+    /// Marks a file of client properties, which takes the place of a profile's.
+    pub(crate) const fn client_file(self) -> Self {
+        Self { is_client_file: true, ..self }
     }
 
     /// The same option in another form.

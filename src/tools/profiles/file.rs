@@ -9,6 +9,7 @@ use crate::clients::{client_config, registry};
 use crate::tool::{Properties, property};
 use crate::user_file;
 use vltava_config::parse_properties;
+use vltava_protocol::advice::Command;
 use vltava_protocol::encoding;
 
 /// What follows a profile's name in the name of its file.
@@ -39,7 +40,7 @@ impl Profile {
         let path = file.display().to_string();
         let metadata = std::fs::metadata(file).map_err(|error| format!("{path}: {error}"))?;
         let mode = metadata.permissions().mode();
-        let bytes = user_file::read(file).map_err(|thrown| thrown.message)?;
+        let bytes = user_file::read_settings(file).map_err(|thrown| thrown.message)?;
         let properties = parse_properties(&bytes).map_err(|why| format!("{path}, {why}"))?;
         let profile = Self { path, properties };
 
@@ -79,8 +80,8 @@ impl Profile {
             }
             if !is_private && !is_reference && is_secret(name, value) {
                 let why = format!(
-                    "{name} is a secret, and others may read the file: chmod 600 {}",
-                    self.path
+                    "{name} is a secret, and others may read the file: {}",
+                    Command::new("chmod 600").operand(&self.path)
                 );
                 return Err((Some(index), why));
             }

@@ -21,7 +21,7 @@ use crate::help::{Opt, Program};
 use crate::tool::{self, Properties, property};
 use crate::{complain, convention, guesses, secrets, user_file};
 use file::Profile;
-use vltava_protocol::text::quoted;
+use vltava_protocol::advice::Command;
 use vltava_protocol::types::Address;
 
 /// The property with the addresses of the brokers.
@@ -76,7 +76,7 @@ const READING_VERBS: [&str; 10] = [
 ];
 
 /// The options with which the command line has named its cluster.
-static NAMED: OnceLock<String> = OnceLock::new();
+static NAMED: OnceLock<Command> = OnceLock::new();
 
 /// A command line as either parser has read it.
 pub(crate) trait Line {
@@ -206,8 +206,9 @@ fn check_project(name: &str) -> Result<(), String> {
         dev_brokers.any(|dev_broker| brokers.split(',').any(|broker| broker.trim() == dev_broker));
     match project.first() {
         Some(dev) if !is_same_cluster => Err(format!(
-            "The profile {name} is in use, but this is the folder of a 'vltava dev'. Add --profile {name} or -b {}, \
+            "The profile {name} is in use, but this is the folder of a 'vltava dev'. Add {} or -b {}, \
              or run 'vltava profiles use --none'.",
+            Command::new("").option("--profile", name),
             dev.brokers
         )),
         _ => Ok(()),
@@ -232,14 +233,22 @@ pub(crate) fn may_name_cluster(program: &Program, line: &impl Line, word: &str) 
         && (is_address || file::names().iter().any(|name| name == word))
 }
 
-fn naming_options(line: &impl Line) -> String {
-    let option = |name| Some(format!(" --{name} {}", quoted(line.get(name)?.last()?)));
-    ["profile", "bootstrap-server", "command-config"].into_iter().filter_map(option).collect()
+fn naming_options(line: &impl Line) -> Command {
+    let mut options = Command::new("");
+    for name in ["profile", "bootstrap-server", "command-config"] {
+        if let Some(value) = line.get(name).and_then(|mut values| values.pop()) {
+            options = options.option(&format!("--{name}"), value);
+        }
+    }
+    options
 }
 
-/// The options that lead a printed command to the cluster of this one, each after a space.
-pub fn as_named() -> &'static str {
-    NAMED.get().map_or("", String::as_str)
+/// Adds the options that lead an advised `command` to the cluster of this one.
+pub fn on_this_cluster(command: Command) -> Command {
+    match NAMED.get() {
+        Some(options) => command.and(options),
+        None => command,
+    }
 }
 
 /// Whether the line has the address `option`, or one that takes its place.
@@ -270,9 +279,9 @@ pub fn variable(name: &str) -> Option<String> {
 
 /// The files of client properties in the line.
 fn files<'a>(program: &Program, line: &'a impl Line) -> impl Iterator<Item = &'a str> {
-    // In other tools than `cluster`, `--config` is a setting.
-    let older = program.option("config").filter(|option| option.value() == Some("FILE"));
-    FILES.into_iter().chain(older.map(Opt::name)).filter_map(|name| line.get(name)).flatten()
+    let declared = program.all_options().filter(|option| option.is_client_file).map(Opt::name);
+    let names = Vec::from_iter(FILES.into_iter().chain(declared));
+    names.into_iter().filter_map(|name| line.get(name)).flatten()
 }
 
 /// Whether the client properties in the line may have `key`. A pipe counts as having it, because
@@ -287,7 +296,7 @@ fn file_may_have(path: &str, key: &str) -> bool {
     match std::fs::metadata(Path::new(path)) {
         Ok(metadata) if !metadata.is_file() && !metadata.is_dir() => true,
         // The tool reports a file that cannot be read.
-        _ => user_file::read(path).is_ok_and(|bytes| {
+        _ => user_file::read_settings(path).is_ok_and(|bytes| {
             vltava_config::parse_properties(&bytes)
                 .is_ok_and(|properties| property(&properties, key).is_some())
         }),
@@ -304,4 +313,20 @@ fn only_reads(program: &Program, verb: &str, line: &impl Line) -> bool {
     let commits = program.name == "vltava console-consumer"
         && (line.get("group").is_some() || properties_may_have("group.id", program, line));
     reads && !commits && line.get("execute").is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::argparse::Parsed;
+    use crate::help::commands::captures::CAPTURES;
+    use crate::help::commands::cluster::CLUSTER;
+
+    #[test]
+    fn only_client_properties_replace_the_login_of_a_profile() {
+        let mut line = Parsed::default();
+        line.add("config", "file".to_owned());
+        assert_eq!(files(&CAPTURES, &line).count(), 0);
+        assert!(CLUSTER.helps().any(|help| files(help.program, &line).count() == 1));
+    }
 }

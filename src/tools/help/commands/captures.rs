@@ -43,7 +43,9 @@ pub const CAPTURES: Program = Program::new("vltava captures",
             opt("--from URL",
                 "The database, as postgresql://USER@HOST[:PORT]/DATABASE. It may end with \
                  ?sslmode=MODE&sslrootcert=FILE."),
-            opt("--config FILE", "Instead of --from: the JSON file of a Debezium connector for PostgreSQL."),
+            opt("--config FILE",
+                "Instead of --from: a Debezium connector for PostgreSQL, as JSON, as properties, or as \
+                 Strimzi's KafkaConnector."),
             opt("--take-over URL",
                 "Stop the connector of the capture's name in the Kafka Connect at this address, and go on \
                  with its slot and its topics. Without --config, the capture has the connector's settings."),

@@ -9,7 +9,7 @@ const NODES: Section = (
         SERVER.one_of("address"),
         CONTROLLER.written("--bootstrap-controller -C HOST:PORT").one_of("address"),
         CLIENT_FILE_C,
-        opt("--config FILE", "The older name of --command-config."),
+        opt("--config FILE", "The older name of --command-config.").client_file(),
     ],
 );
 
@@ -142,7 +142,7 @@ pub const WHY: Program = Program::new(
         "Details of a question",
         &[
             opt(
-                "--seconds N",
+                "--seconds SECONDS",
                 "For lag: how many seconds to watch the group's commits (default: 6 to 65, until \
                  the answer is clear). For group: how many seconds a rebalance may take (default: \
                  12). For lso: how many seconds a transaction may take (default: 60).",
@@ -215,7 +215,7 @@ pub const CLIENTS: Program = Program::new("vltava clients",
         ("Report", &[
             opt("--topic NAME",
                 "List only the clients that have produced to this topic or consumed from it."),
-            opt("--seconds N", "How many seconds to measure the rates for. (default: 3)"),
+            opt("--seconds SECONDS", "How many seconds to measure the rates for. (default: 3)"),
             opt("--top N", "How many clients the table shows. (default: 20)"),
             opt("--json", "Print all clients as JSON, for programs."),
         ]),
@@ -241,8 +241,8 @@ pub const TABLES: Program = Program::new("vltava tables",
         ("Changes", &[
             opt("--drop TABLE", "Drop a table that is no longer written. Its files are kept."),
             opt("--lose-properties",
-                "Let --drop go on although the table's properties cannot be kept for the topic's \
-                 next table, as when its store cannot be reached.").newer(),
+                "Let --drop go on although the table's properties or erasures cannot be kept for \
+                 the topic's next table, as when its store cannot be reached.").newer(),
             opt("--register FILE",
                 "Continue a table from this metadata file, after a recovery has made the cluster \
                  forget commits. If the table is in an external catalog, give the table's name \

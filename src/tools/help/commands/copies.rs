@@ -193,6 +193,9 @@ pub const RESTORE_TIERED: Program = Program::new("vltava restore",
             opt("--masked-except LIST",
                 "Required with tags in --masked-tags: the value of the topics' masked.except, or \
                  'all' to hide only the tagged fields.").newer(),
+            opt("--trust-schemas",
+                "Create the topics even if the cluster's schema registry may have other schemas \
+                 under the ids in their records.").newer(),
             opt("--verify",
                 "With --bootstrap-server, after both steps: check that the cluster serves the \
                  restored records."),

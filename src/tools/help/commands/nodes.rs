@@ -63,8 +63,8 @@ pub const TAKEOVER: Program = Program::new(
 )
 .examples(&[
     ("See the order and the obstacles", "vltava takeover -b localhost:9092 --dry-run"),
-    ("Replace one node", "vltava takeover -b localhost:9092 --systemd --nodes 2"),
-    ("Give all nodes back to Kafka", "vltava takeover -b localhost:9092 --systemd --back"),
+    ("Replace one node", "vltava takeover -b localhost:9092 --systemd --check \"$CHECK\" --nodes 2"),
+    ("Give all nodes back to Kafka", "vltava takeover -b localhost:9092 --systemd --check \"$CHECK\" --back"),
 ])
 .options(&[
     (
@@ -96,7 +96,7 @@ pub const TAKEOVER: Program = Program::new(
                 "--check COMMAND",
                 "A command that must succeed for each node before the first one is stopped, such \
                  as 'ssh {host} vltava takeover check /etc/kafka/server.properties {back}'. {back} \
-                 becomes --back when you return to Kafka.",
+                 becomes --back when you return to Kafka. A missing check is an obstacle.",
             ),
             opt(
                 "--kafka-service NAME",
