@@ -5,7 +5,7 @@
 //!
 //! A token expires at its expiration time unless it is renewed, and at its maximum lifetime in any case. Expired tokens
 //! are removed every `delegation.token.expiry.check.interval.ms`. Those of a deleted user are removed by
-//! [`scram`](crate::scram).
+//! [`scram`](crate::scram) if it had a SCRAM password, and else refused by the brokers (`security::tokens`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::machine::Machine;
 use crate::requests::{ControllerReply, Decision, RequestContext};
 use vltava_config::Config;
-use vltava_metadata::access::DelegationToken;
+use vltava_metadata::access::{DelegationToken, UserSource};
 use vltava_network::sasl::scram::secret_of_token;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::Principal;
@@ -183,6 +183,7 @@ impl Machine {
             issue_timestamp: now_ms,
             max_timestamp,
             expiration_timestamp: max_timestamp.min(now_ms.saturating_add(settings.renewal_ms)),
+            sources: UserSource::read(&request.unknown_tags),
         };
 
         response.issue_timestamp_ms = now_ms;

@@ -35,7 +35,7 @@ use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::mirror_resource::{LINK, REPORT, SWITCH, TOPIC};
 use vltava_protocol::extensions::{CAPTURE_RESOURCE, TABLE_RESOURCE};
 use vltava_protocol::extensions::{setting, tag};
-use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Stored};
+use vltava_protocol::mirrors::state::{Handover, Mirror, Phase, Point, Stored};
 use vltava_protocol::mirrors::switch::{FENCE, FENCE_STOPPED};
 use vltava_protocol::mirrors::{
     ACTION, SEND_ALONE, SUCCESSOR, TOPICS_MAX, TRUNCATE, entry_of, is_mirror_resource,
@@ -125,13 +125,29 @@ fn change_partition_states(
         let after = change(before.clone());
         if after != before {
             records.push(partition_state_record(topic.id, partition, &after));
+            records.extend(cut_record(image, topic.id, partition, &after));
         }
     }
     records
 }
 
-/// The records that remove the offsets at which the start of the mirror has truncated the
-/// partitions.
+/// The record that has the groups' offsets moved back, if a partition's new state, `after`, begins to
+/// replace records that the source has lost. A log that keeps nothing is only copied again.
+fn cut_record(
+    image: &Image,
+    id: TopicId,
+    partition: PartitionId,
+    after: &Stored,
+) -> Option<VersionedRecord> {
+    let keep = after.keep?;
+    if keep == Point::NOTHING || mirrors::stored(image, id, partition).keep == Some(keep) {
+        return None;
+    }
+    let earlier = mirrors::cut(image, id, partition).unwrap_or(Offset::MAX);
+    Some(entry_record(mirrors::cut_key(id, partition), Some(keep.offset.min(earlier).to_string())))
+}
+
+/// The records that remove the offsets at which the mirror has truncated the partitions.
 fn forget_cuts(image: &Image, topic: &TopicImage) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     for (partition, _) in topic.partitions.iter() {
@@ -330,6 +346,7 @@ fn decide_partition(
     // The new leader epoch is the next one, or the report's `epoch.min` if that is higher.
     let raised = raise_epoch(image, id, partition, current, parse_entry(resource, "epoch.min")?)?;
     let mut records = vec![partition_state_record(id, partition, &stored), raised];
+    records.extend(cut_record(image, id, partition, &stored));
     // `is_in_order` marks a graceful stop, for which the source has confirmed the end offsets. If
     // this partition's end changes afterwards, the stop is not graceful. After an unclean election
     // or a power failure, the leader may lack confirmed records. If it has more, a producer is
@@ -711,6 +728,11 @@ impl Machine {
             // The offsets at which the logs were cut are no longer needed. The generation counts
             // the mirror's starts, so comparing it rejects a late report about an earlier start.
             ("rewound", ..) if parse_entry::<i64>(resource, "generation")? == mirror.generation => {
+                // A log may have been cut since. Brokers of earlier releases send no checksum.
+                let checksum = parse_entry::<i64>(resource, "cuts").ok();
+                if checksum.is_some() && checksum != mirrors::cuts_checksum(image, topic.id) {
+                    return Ok(Vec::new());
+                }
                 Ok(forget_cuts(image, &topic))
             }
             ("reopen", Phase::Draining, _) => {

@@ -4,10 +4,7 @@
 //! refused.
 
 use vltava_protocol::error::{ApiError, ErrorCode};
-
-/// The longest name. A directory's name has at most 255 characters, and must hold the topic's name, `-`, the
-/// partition's number, and a suffix.
-const NAME_LENGTH_MAX: usize = 249;
+use vltava_protocol::types::TOPIC_NAME_LENGTH_MAX;
 
 /// Checks a topic's name.
 pub fn validate(name: &str) -> Result<(), ApiError> {
@@ -22,8 +19,8 @@ fn reason_invalid(name: &str) -> Option<String> {
     if name == "." || name == ".." {
         return Some(format!("'{name}' is not allowed"));
     }
-    if name.encode_utf16().count() > NAME_LENGTH_MAX {
-        return Some(format!("'{name}' has more than {NAME_LENGTH_MAX} characters"));
+    if name.encode_utf16().count() > TOPIC_NAME_LENGTH_MAX {
+        return Some(format!("'{name}' has more than {TOPIC_NAME_LENGTH_MAX} characters"));
     }
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if !name.bytes().all(legal) {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{Millis, ScramCredential};
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::stored::metadata::DelegationTokenRecord;
 
 /// Every SCRAM credential, by the mechanism's number and the user's name.
@@ -76,6 +78,42 @@ impl ScramImage {
     }
 }
 
+/// The place that had a user when a delegation token was created.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum UserSource {
+    /// None that a broker can ask, such as an identity provider. Or the creator did not record it.
+    #[default]
+    Unknown = 0,
+    /// The SCRAM credentials.
+    Scram = 1,
+    /// The JAAS entry of a listener.
+    Plain = 2,
+    /// The LDAP directory.
+    Directory = 3,
+}
+
+impl UserSource {
+    /// Reads the sources of a token's owner and requester from tagged fields.
+    pub fn read(tags: &UnknownTags) -> [Self; 2] {
+        let codes = tags.get(tag::USER_SOURCES).unwrap_or_default();
+        [0, 1].map(|index| match codes.get(index) {
+            Some(1) => Self::Scram,
+            Some(2) => Self::Plain,
+            Some(3) => Self::Directory,
+            _ => Self::Unknown,
+        })
+    }
+
+    /// The tagged fields from which [`read`](Self::read) gets these `sources`.
+    pub fn tags(sources: [Self; 2]) -> UnknownTags {
+        let mut tags = UnknownTags::default();
+        if sources != [Self::Unknown; 2] {
+            tags.push(tag::USER_SOURCES, &sources.map(|source| source as u8));
+        }
+        tags
+    }
+}
+
 /// One delegation token (KIP-48), without its secret, which follows from the id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DelegationToken {
@@ -93,6 +131,8 @@ pub struct DelegationToken {
     pub max_timestamp: Millis,
     /// The time at which the token expires unless it is renewed.
     pub expiration_timestamp: Millis,
+    /// The sources of the owner and of the requester.
+    pub sources: [UserSource; 2],
 }
 
 impl From<&DelegationToken> for DelegationTokenRecord {
@@ -105,7 +145,7 @@ impl From<&DelegationToken> for DelegationTokenRecord {
             max_timestamp: token.max_timestamp,
             expiration_timestamp: token.expiration_timestamp,
             token_id: token.token_id.clone(),
-            ..Self::default()
+            unknown_tags: UserSource::tags(token.sources),
         }
     }
 }

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use crate::access::DelegationToken;
+use crate::access::{DelegationToken, UserSource};
 use crate::changes::Changes;
 use crate::cluster::{BrokerRegistration, ControllerRegistration, Endpoint, VersionRange};
 use crate::configs::{ConfigResource, ResourceType};
@@ -475,6 +475,7 @@ impl Delta {
             issue_timestamp: record.issue_timestamp,
             max_timestamp: record.max_timestamp,
             expiration_timestamp: record.expiration_timestamp,
+            sources: UserSource::read(&record.unknown_tags),
         };
         self.changes.delegation_tokens.insert(token.token_id.clone());
         self.image.delegation_tokens.insert(token.token_id.clone(), Arc::new(token));

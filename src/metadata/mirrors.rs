@@ -7,6 +7,7 @@
 //! vltava.mirror:partition:<topic id>:<number>
 //! vltava.mirror:partition:<topic id>:<number>:cut
 //! vltava.mirror:copy:<link>:<part of the sync>:<fingerprint>   where an ACL, a quota or a schema comes from
+//! vltava.mirror:copy:<link>:groups:<topic id>:<fingerprint>   the source's offset of a group that is ahead here
 //! vltava.mirror:retired:<topic id>                            a deleted topic had the id of its source
 //! vltava.mirror:secret:<master key>                           the fingerprint of a secret for pseudonyms
 //! ```
@@ -69,10 +70,19 @@ pub fn cut_key(id: TopicId, partition: PartitionId) -> String {
     format!("{}:cut", partition_key(id, partition))
 }
 
-/// The offset at which starting a mirror truncates an existing partition. Kept until the groups' offsets are moved back
-/// to it.
+/// The offset from which a mirror replaces the records of a partition by other ones. Kept until the groups' offsets are
+/// moved back to it.
 pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset> {
     image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
+}
+
+/// A checksum of the [`cut`] offsets of a topic's partitions, or `None` if it has none.
+pub fn cuts_checksum(image: &Image, id: TopicId) -> Option<i64> {
+    under(image, format!("{MIRROR}partition:{id}:"))
+        .filter(|(key, _)| key.ends_with(":cut"))
+        .filter_map(|(_, offset)| offset.parse::<Offset>().ok())
+        .map(|offset| offset.wrapping_add(1))
+        .reduce(i64::wrapping_add)
 }
 
 /// The mirror metadata entries whose keys begin with `prefix`, with that prefix removed.

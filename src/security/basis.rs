@@ -9,8 +9,10 @@
 use std::fmt;
 
 use crate::listener::ListenerSecurity;
+use crate::tokens::USER_IS_GONE;
 use crate::users::ClusterUsers;
 use vltava_metadata::access::Tenure;
+use vltava_network::ldap::Lease;
 use vltava_network::sasl::{Evidence, Users as _};
 use vltava_protocol::types::Millis;
 
@@ -24,6 +26,8 @@ pub struct Basis {
     tenure: Option<Tenure>,
     /// When the password was first seen to be another one.
     replaced_at_ms: Option<Millis>,
+    /// The directory's answers about the users of a delegation token.
+    leases: Vec<Lease>,
 }
 
 impl fmt::Debug for Basis {
@@ -49,10 +53,15 @@ impl Basis {
         users: &ClusterUsers,
         security: &ListenerSecurity,
     ) -> Self {
-        let mut basis = Self { evidence, tenure: None, replaced_at_ms: None };
+        let mut basis = Self { evidence, tenure: None, replaced_at_ms: None, leases: Vec::new() };
         // Takes note of the credential as it is now.
         basis.observe(user, users, security);
         basis
+    }
+
+    /// Makes a login by a delegation token end with these answers of the directory.
+    pub fn with_leases(self, leases: Vec<Lease>) -> Self {
+        Self { leases, ..self }
     }
 
     /// The reason why the login of `user` must end now, if there is one. `is_node` tells whether
@@ -121,6 +130,18 @@ impl Basis {
                     _ => State::Valid,
                 }
             }
+            Evidence::Token(_) if self.leases.iter().any(Lease::is_over) => {
+                State::Withdrawn("the LDAP directory's answer about the token's user has changed")
+            }
+            Evidence::Token(id)
+                if users
+                    .image
+                    .delegation_tokens
+                    .get(id.as_str())
+                    .is_some_and(|token| security.has_lost_user(token, &users.image)) =>
+            {
+                State::Withdrawn(USER_IS_GONE)
+            }
             Evidence::Token(id) => match users.token(id) {
                 Some(token) if users.now_ms < token.expires_at_ms => State::Valid,
                 _ => State::Withdrawn("the delegation token has expired, or was removed"),
@@ -137,6 +158,7 @@ mod tests {
 
     use super::*;
     use vltava_config::Config;
+    use vltava_metadata::access::UserSource;
     use vltava_metadata::{Delta, Image};
     use vltava_network::sasl::scram::Mechanism;
     use vltava_network::sasl::{self, LDAP_HANDLER, Step};
@@ -317,5 +339,37 @@ mod tests {
         world.security = listener("", "admin,ann");
         assert_eq!(world.end(&mut basis), None);
         assert!(!world.security.is_reserved("admin", &world.users.image));
+    }
+
+    #[test]
+    fn a_wildcard_shares_all_names_except_those_of_super_users() {
+        let mut world = World { security: listener("", "*"), ..World::new() };
+        world.set_password("own");
+        assert!(!world.security.is_reserved("ann", &world.users.image));
+        assert!(world.security.is_reserved("admin", &world.users.image));
+    }
+
+    #[test]
+    fn a_token_ends_with_its_owner_and_with_its_requester() {
+        let mut world = World { security: listener("user_bob=secret", ""), ..World::new() };
+        world.set_password("own");
+        world.replay(MetadataRecord::DelegationToken(DelegationTokenRecord {
+            token_id: "t".to_owned(),
+            owner: "User:ann".to_owned(),
+            requester: "User:bob".to_owned(),
+            expiration_timestamp: 100,
+            max_timestamp: 100,
+            unknown_tags: UserSource::tags([UserSource::Scram, UserSource::Plain]),
+            ..Default::default()
+        }));
+        let mut basis = world.log_in(Evidence::Token("t".to_owned()));
+        assert_eq!(world.end(&mut basis), None);
+
+        world.security = listener("", "");
+        assert_eq!(world.end(&mut basis), Some(USER_IS_GONE));
+        world.security = listener("user_bob=other", "");
+        assert_eq!(world.end(&mut basis), None);
+        world.delete_password();
+        assert_eq!(world.end(&mut basis), Some(USER_IS_GONE));
     }
 }

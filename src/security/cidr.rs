@@ -1,4 +1,4 @@
-//! Ranges of addresses as hosts of ACLs (KIP-1274): `10.1.0.0/16`, `2001:db8::/32`.
+//! The hosts of ACLs: addresses, and ranges of them (KIP-1274) such as `10.1.0.0/16`, `2001:db8::/32`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -60,6 +60,17 @@ impl Range {
                 (network.to_bits() ^ other.to_bits()).leading_zeros() >= self.bits
             }
             _ => false,
+        }
+    }
+}
+
+/// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.
+pub fn java_host_address(address: IpAddr) -> String {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.to_string(),
+        IpAddr::V6(address) => {
+            let parts = address.segments().map(|part| format!("{part:x}"));
+            parts.join(":")
         }
     }
 }

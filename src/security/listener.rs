@@ -3,13 +3,13 @@
 //! Settings of a listener have the prefix `listener.name.NAME.`, those of one mechanism
 //! `listener.name.NAME.MECHANISM.`; a key without a prefix is for all listeners.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_config::{Config, java_switch};
 use vltava_metadata::Image;
-use vltava_network::ldap::{Directory, Member};
+use vltava_network::ldap::{Directory, Kinship, Member};
 use vltava_network::sasl::{self, Mechanism};
 use vltava_network::tls;
 use vltava_protocol::collect::CollectMap;
@@ -44,6 +44,16 @@ pub(super) fn mechanism_setting(
     }
 }
 
+/// Whether clients of `listener` can log in with `mechanism`.
+fn offers(config: &Config, listener: &str, mechanism: Mechanism) -> bool {
+    let enabled = config.listener_setting(listener, None, "sasl.enabled.mechanisms");
+    config.security_protocol(listener).is_some_and(|protocol| protocol.has_sasl())
+        && list_items(&enabled.unwrap_or_default()).any(|name| name == mechanism.name())
+}
+
+/// In `login.shared.users`: all users except the super users.
+const ALL_USERS: &str = "*";
+
 /// Kafka's default of `sasl.server.max.receive.size`.
 const FRAME_BYTES_DEFAULT: usize = 524_288;
 
@@ -56,8 +66,10 @@ pub struct ListenerSecurity {
     pub tls: Option<tls::Server>,
     /// The SASL configuration; none on a listener without SASL.
     pub logins: Option<Logins>,
-    /// The directory server; none if it gives this listener neither passwords nor groups.
+    /// The directory server; none if no login on this listener can depend on it.
     pub directory: Option<Arc<Directory>>,
+    /// The users of PLAIN on all of the broker's listeners, since a name is one user on all of them.
+    pub(crate) plain_users: BTreeSet<String>,
     /// The users who need no groups, and so never wait for the directory.
     super_users: Vec<String>,
     /// `login.shared.users`. None without an authorizer, when all names have the same rights.
@@ -141,13 +153,25 @@ impl ListenerSecurity {
         let tls = load_tls_server(config, name)?;
         let logins = if protocol.has_sasl() { Some(Self::logins(config, name)?) } else { None };
 
-        let has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
+        let mut has_passwords = logins.as_ref().is_some_and(|logins| logins.server.has_directory());
+        let mut plain_users = BTreeSet::new();
+        for other in config.broker_listeners() {
+            if offers(config, &other.name, Mechanism::Plain) {
+                let setting = |mechanism: Mechanism, key: &str| {
+                    mechanism_setting(config, &other.name, mechanism, key)
+                };
+                plain_users.extend(sasl::plain_users(&setting));
+                // The directory's users can come to this listener with a delegation token.
+                has_passwords |= logins.is_some() && sasl::asks_directory(&setting);
+            }
+        }
+
         let has_groups = has_directory_groups(config);
         let directory =
             if has_passwords || has_groups { Some(ldap_directory(config)?) } else { None };
         let super_users = config.super_users().map(str::to_owned).collect();
         let shared_users = config.has_authorizer().then(|| config.login_shared_users().to_vec());
-        Ok(Self { tls, logins, directory, super_users, shared_users })
+        Ok(Self { tls, logins, directory, plain_users, super_users, shared_users })
     }
 
     /// Whether `name` belongs to a user of the cluster itself: a super user, or one whose password
@@ -156,10 +180,14 @@ impl ListenerSecurity {
     pub(crate) fn is_reserved(&self, name: &str, image: &Image) -> bool {
         let Some(shared_users) = &self.shared_users else { return false };
         let principal = Principal::user(name);
-        let is_own = self.super_users.iter().any(|user| user == principal.as_str())
+        let is_super_user = self.super_users.iter().any(|user| user == principal.as_str());
+        let is_own = is_super_user
             || image.scram.count_for(name) > 0
+            || self.plain_users.contains(name)
             || self.logins.as_ref().is_some_and(|logins| logins.server.has_account(name));
-        is_own && !shared_users.iter().any(|user| user == name)
+        let is_shared =
+            |user: &String| if user == ALL_USERS { !is_super_user } else { user == name };
+        is_own && !shared_users.iter().any(is_shared)
     }
 
     /// Refuses a user whom a directory or single sign-on has vouched for, if the name belongs to a
@@ -181,10 +209,7 @@ impl ListenerSecurity {
     pub fn check_token_parties(config: &Config) -> Result<(), String> {
         for listener in config.listeners() {
             let name = &listener.name;
-            let mechanisms = config.listener_setting(name, None, "sasl.enabled.mechanisms");
-            let has_oauth = list_items(&mechanisms.unwrap_or_default())
-                .any(|mechanism| mechanism == Mechanism::OAuthBearer.name());
-            if listener.security_protocol.has_sasl() && has_oauth {
+            if offers(config, name, Mechanism::OAuthBearer) {
                 sasl::check_token_parties(&|mechanism, key| {
                     mechanism_setting(config, name, mechanism, key)
                 })?;
@@ -222,6 +247,7 @@ impl ListenerSecurity {
         &self,
         principal: Principal,
         is_directory_user: bool,
+        image: &Image,
     ) -> Result<Member, sasl::Failure> {
         let Some(directory) = &self.directory else { return Ok(Member { principal, lease: None }) };
 
@@ -242,11 +268,16 @@ impl ListenerSecurity {
         let needs_groups = directory.has_groups()
             && principal != Principal::anonymous()
             && !self.super_users.iter().any(|user| user == principal.as_str());
-        if is_directory_user || needs_groups {
-            Box::pin(directory.member(principal, is_directory_user)).await
+        let kinship = if is_directory_user {
+            Kinship::Proven
+        } else if !needs_groups {
+            return Ok(Member { principal, lease: None });
+        } else if self.is_reserved(principal.name(), image) {
+            Kinship::Doubtful
         } else {
-            Ok(Member { principal, lease: None })
-        }
+            Kinship::ByName
+        };
+        Box::pin(directory.member(principal, kinship)).await
     }
 
     /// Refuses to replace this configuration by `newer` if its certificate is for other names and the settings do not

@@ -130,6 +130,41 @@ pub(super) fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCo
 }
 
 #[test]
+fn a_truncation_for_lost_records_is_kept_until_its_groups_are_rewound() {
+    let cluster = &mut linked();
+    assert_eq!(start(cluster, "t", "source"), ErrorCode::None);
+    let id = ID.to_string();
+    let cut = |cluster: &Cluster| mirrors::cut(cluster.machine.image(), ID, 0);
+    let rewound = |cluster: &mut Cluster, cuts: &str| {
+        ask(cluster, (REPORT, &id), "rewound", &[("generation", "0"), ("cuts", cuts)]);
+    };
+    let report = |cluster: &mut Cluster, epoch: &str, stored: Stored| {
+        let state = stored.encode();
+        let entries = [("leader.epoch", epoch), ("epoch.min", "0"), ("state", state.as_str())];
+        assert_eq!(
+            ask(cluster, (REPORT, &format!("{ID}:0")), "partition", &entries),
+            ErrorCode::None
+        );
+    };
+    rewound(cluster, "1");
+
+    let recover = [(vltava_protocol::mirrors::TRUNCATE, "true")];
+    report(cluster, "3", Stored { proposed: Some(Point::NOTHING), ..Stored::default() });
+    ask(cluster, (TOPIC, "t"), "recover", &recover);
+    assert_eq!(cut(cluster), None, "the same records are copied again");
+    let at = |offset| Some(Point { offset, epoch: 4 });
+    report(cluster, "4", Stored { proposed: at(9), ..Stored::default() });
+    ask(cluster, (TOPIC, "t"), "recover", &recover);
+    assert_eq!(cut(cluster), Some(9));
+
+    report(cluster, "5", Stored { keep: at(7), ..Stored::default() });
+    rewound(cluster, "10");
+    assert_eq!(cut(cluster), Some(7), "the report was about the earlier truncation");
+    rewound(cluster, "8");
+    assert_eq!(cut(cluster), None);
+}
+
+#[test]
 fn an_invalid_mirror_start_is_refused() {
     let cluster = &mut linked();
     assert_eq!(start(cluster, "t", &"x".repeat(32_767)), ErrorCode::InvalidRequest);

@@ -6,6 +6,7 @@ use std::{env, fs};
 use super::Lookup;
 use super::crypto::Encryption;
 use vltava_config::java_switch;
+use vltava_config::user_file;
 use vltava_protocol::encoding;
 use vltava_protocol::types::Millis;
 
@@ -87,7 +88,7 @@ impl Krb5Conf {
         if depth > INCLUDES_MAX {
             return Err(failed("files include each other"));
         }
-        let bytes = fs::read(path).map_err(|error| failed(&error.to_string()))?;
+        let bytes = user_file::read(path).map_err(|error| failed(&error.to_string()))?;
         let text = encoding::decode_lossy(&bytes);
         self.parse(&text, &mut |conf, directive, path| match directive {
             "include" => conf.read(path, depth + 1),

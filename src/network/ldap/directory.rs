@@ -23,6 +23,7 @@ use crate::dependency::{self, Attempt, Fingerprint, LOCKING_PAUSE, Refusals};
 use crate::sasl::{Failure, Identity};
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::principal::{Groups, Principal};
+use vltava_runtime::logging::LogRateLimit;
 
 /// How many logins ask the directory at once.
 const ASKING_MAX: usize = 8;
@@ -52,6 +53,17 @@ pub struct Member {
     pub principal: Principal,
     /// None if the directory was not asked.
     pub lease: Option<Lease>,
+}
+
+/// How a user is related to the directory's entry of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kinship {
+    /// The directory has vouched for the user, who must have an entry.
+    Proven,
+    /// An entry, if there is one, is the user's.
+    ByName,
+    /// The user is one of the cluster itself, and an entry may be somebody else's.
+    Doubtful,
 }
 
 /// The directory's answer about one user, as it is cached.
@@ -152,12 +164,27 @@ fn check_may_log_in(entry: &Entry, name: &str) -> Result<(), Failure> {
 
 /// Returns all groups of the user `name`: the `login_groups` that its login has brought, and those
 /// of the `entry` that the directory has found for that name.
-fn combine_groups(name: &str, login_groups: &Groups, entry: &Entry) -> Result<Groups, Failure> {
-    let is_own_entry = entry.distinguished_name.is_some() && entry.name == name;
+fn combine_groups(
+    name: &str,
+    login_groups: &Groups,
+    entry: &Entry,
+    kinship: Kinship,
+) -> Result<Groups, Failure> {
+    static WARNINGS: LogRateLimit = LogRateLimit::new();
+    let is_doubtful = kinship == Kinship::Doubtful;
+    if is_doubtful && !entry.groups.principals().is_empty() && WARNINGS.passes() {
+        tracing::warn!(
+            user = name,
+            "a user of the cluster gets no permissions from the groups of its namesake in the \
+             directory. If that is the same person, add the name to login.shared.users"
+        );
+    }
+
+    let is_own_entry = entry.distinguished_name.is_some() && entry.name == name && !is_doubtful;
     if !is_own_entry {
-        // The user has no entry, or one with another spelling, since the directory ignores case
-        // and spaces. That may be another user, or an attempt to evade a denying ACL. So the user
-        // is only *perhaps in* the entry's groups: they count for denying ACLs, but grant nothing.
+        // The entry may be another user's, since the directory also ignores case and spaces. Or
+        // this is an attempt to evade a denying ACL. So the user is only *perhaps in* the entry's
+        // groups: they count for denying ACLs, but grant nothing.
         return Ok(login_groups.clone().perhaps_in(&entry.groups));
     }
 
@@ -491,20 +518,19 @@ impl Directory {
     /// Adds the directory's groups to the groups that a user's login has brought. The result has
     /// the lease of the directory's answer, so the login ends when that answer changes.
     ///
-    /// The user `must_have_entry` if the directory has checked its password. A user who has logged
-    /// in by other means need not have one, but is refused too if it has a barred one.
-    pub async fn member(&self, user: Principal, must_have_entry: bool) -> Result<Member, Failure> {
+    /// A user whose entry is barred is refused, whatever the `kinship`.
+    pub async fn member(&self, user: Principal, kinship: Kinship) -> Result<Member, Failure> {
         let name = user.name();
         let cached = match self.cached_user(name) {
             Some(cached) => cached,
             None => self.store(name, self.ask(name).await?)?,
         };
         let entry = &cached.entry;
-        if must_have_entry || entry.bar.is_some() {
+        if kinship == Kinship::Proven || entry.bar.is_some() {
             check_may_log_in(entry, name)?;
         }
 
-        let groups = combine_groups(name, user.groups(), entry)?;
+        let groups = combine_groups(name, user.groups(), entry, kinship)?;
         Ok(Member { principal: user.in_groups(groups), lease: Some(cached.lease.clone()) })
     }
 

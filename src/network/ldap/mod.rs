@@ -28,7 +28,7 @@ mod members;
 mod servers;
 mod settings;
 
-pub use directory::{Directory, Lease, Member};
+pub use directory::{Directory, Kinship, Lease, Member};
 
 /// The reason why the directory gave no answer.
 #[derive(Debug)]

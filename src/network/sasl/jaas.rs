@@ -13,6 +13,7 @@ use std::str::Chars;
 use super::{
     KERBEROS_MODULE, LISTENER, Lookup, Mechanism, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE,
 };
+use vltava_config::user_file;
 use vltava_config::{JAAS_FILE, java_switch};
 use vltava_protocol::encoding;
 
@@ -119,7 +120,7 @@ fn load_file(
 
     let path = settings(mechanism, JAAS_FILE).map(|named| path_of(&named));
     if let Some(path) = &path {
-        let read = std::fs::read(path)
+        let read = user_file::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
         let text = encoding::decode_lossy(&read);
         let section = parse_file(&text, &section_names)

@@ -267,6 +267,18 @@ fn check_handler_class(mechanism: Mechanism, settings: Lookup<'_>) -> Result<(),
     ))
 }
 
+/// Whether PLAIN has passwords checked by an LDAP directory, on a listener that enables it.
+pub fn asks_directory(settings: Lookup<'_>) -> bool {
+    let class = settings(Mechanism::Plain, "sasl.server.callback.handler.class");
+    class.as_deref() == Some(LDAP_HANDLER)
+}
+
+/// The users in the JAAS entry of a listener that enables PLAIN. None if the entry is invalid.
+pub fn plain_users(settings: Lookup<'_>) -> Vec<String> {
+    let modules = jaas::load(Mechanism::Plain, settings, jaas::Side::Server).unwrap_or_default();
+    plain::Accounts::new(&modules).into_names()
+}
+
 impl Server {
     /// Reads and checks the settings of `mechanisms`, and loads their users, keys and keytab.
     pub fn load(mechanisms: &[Mechanism], settings: Lookup<'_>) -> Result<Self, String> {
@@ -304,10 +316,7 @@ impl Server {
             .and_then(|mechanism| settings(*mechanism, "delegation.token.secret.key"));
         let plain = plain::Accounts::new(&plain);
         let scram = scram::server::Keys::new(token_key);
-        // This handler class makes PLAIN check passwords against an LDAP directory.
-        let has_directory = mechanisms.contains(&Mechanism::Plain)
-            && settings(Mechanism::Plain, "sasl.server.callback.handler.class").as_deref()
-                == Some(LDAP_HANDLER);
+        let has_directory = mechanisms.contains(&Mechanism::Plain) && asks_directory(settings);
         Ok(Self {
             mechanisms: mechanisms.to_vec(),
             plain: Arc::new(plain),

@@ -36,6 +36,10 @@ impl Accounts {
         Self { digests }
     }
 
+    pub(super) fn into_names(self) -> Vec<String> {
+        self.digests.into_keys().collect()
+    }
+
     pub(super) fn has(&self, user: &str) -> bool {
         self.digests.contains_key(user)
     }

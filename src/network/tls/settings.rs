@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::PathBuf;
 
 use ring::digest::{SHA256, digest};
 
 use super::Lookup;
+use vltava_config::user_file;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::list_items;
 
@@ -92,15 +93,7 @@ impl Files {
 }
 
 fn contents(path: &PathBuf) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "the file is larger than {} MiB",
-            FILE_BYTES_MAX >> 20
-        )));
-    }
-    Ok(bytes)
+    user_file::read_up_to(File::open(path)?, FILE_BYTES_MAX)
 }
 
 fn hash(bytes: &[u8]) -> [u8; 32] {

@@ -64,6 +64,11 @@ pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, Str
     Ok(Some(address))
 }
 
+/// Fails if [`start`] would refuse these environment variables.
+pub fn check(variables: &BTreeMap<String, String>) -> Result<(), String> {
+    Settings::read(variables).map(drop)
+}
+
 /// Starts tracing a request. Returns `None` if it is not sampled, without calling `asked`.
 pub fn begin(asked: impl FnOnce() -> Asked) -> Option<Box<Asked>> {
     EXPORTER.get()?.samples().then(|| Box::new(asked()))

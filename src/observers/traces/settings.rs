@@ -111,6 +111,16 @@ impl Settings {
             );
         }
         let url = variables.collector_url()?;
+        let headers = pairs(variables.otlp("HEADERS").unwrap_or_default());
+        let allows_plaintext =
+            variables.otlp("INSECURE").is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        if !headers.is_empty() && url.is_exposed() && !allows_plaintext {
+            return Err(format!(
+                "OTEL_EXPORTER_OTLP_HEADERS would go to {} in clear text. Use https://, or set \
+                 OTEL_EXPORTER_OTLP_INSECURE=true to allow it",
+                url.host_name()
+            ));
+        }
 
         // The collector's certificate authority, in the form of Kafka's TLS settings.
         let mut tls = Map::new();
@@ -131,7 +141,7 @@ impl Settings {
         Ok(Some(Self {
             url,
             tls,
-            headers: pairs(variables.otlp("HEADERS").unwrap_or_default()),
+            headers,
             is_protobuf: variables.otlp("PROTOCOL") == Some("http/protobuf"),
             timeout: Duration::from_millis(timeout_ms),
             delay: Duration::from_millis(delay_ms),
@@ -250,5 +260,14 @@ mod tests {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://ann:secret@collector:4318");
         let error = read(&[endpoint]).expect_err("it has a user");
         assert!(error.contains("OTEL_EXPORTER_OTLP_HEADERS") && !error.contains("secret"));
+    }
+
+    #[test]
+    fn headers_reach_another_machine_in_clear_only_with_consent() {
+        let headers = ("OTEL_EXPORTER_OTLP_HEADERS", "api-key=secret");
+        let error = read(&[ENDPOINT, headers]).expect_err("it has no TLS");
+        assert!(error.contains("OTEL_EXPORTER_OTLP_INSECURE=true") && !error.contains("secret"));
+        assert!(read(&[ENDPOINT, headers, ("OTEL_EXPORTER_OTLP_INSECURE", "true")]).is_ok());
+        assert!(read(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "http://localhost:4318"), headers]).is_ok());
     }
 }

@@ -2,7 +2,6 @@
 //! branch. The decisions are made in `security`, or by a [`policy`](super::policy).
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::context::Call;
@@ -15,6 +14,7 @@ use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 use vltava_runtime::turns::pause_if_due;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
+pub use vltava_security::cidr::java_host_address;
 use vltava_security::vocabulary::{CLUSTER_NAME, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
@@ -326,17 +326,6 @@ impl std::fmt::Display for AuditLine<'_> {
         match self.subject.through(self.rule) {
             Some(through) => write!(f, " through {}", OnOneLine(&through)),
             None => Ok(()),
-        }
-    }
-}
-
-/// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.
-pub fn java_host_address(address: IpAddr) -> String {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.to_string(),
-        IpAddr::V6(address) => {
-            let parts = address.segments().map(|part| format!("{part:x}"));
-            parts.join(":")
         }
     }
 }

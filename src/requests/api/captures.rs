@@ -20,6 +20,7 @@ use super::{forward, node_topics, permissions};
 use vltava_client::ClientError;
 use vltava_client::admin::settings::operation;
 use vltava_metadata::{Image, captures};
+use vltava_protocol::advice::Command;
 use vltava_protocol::captures::{
     BEFORE_SALT, Capture, Change, Examination, Phase, Report, Settings, Status, is_secret, request,
 };
@@ -305,9 +306,9 @@ fn problems_in(name: &str, report: &Report, now: Millis) -> Vec<Problem> {
     }
     if !report.differences.is_empty() {
         problems.push(Code::CaptureDiffers.problem(format!(
-            "topics of the capture {name} may differ from the database: {}. `vltava captures \
-             --capture {name} --repair` mends that",
-            first_of(&report.differences)
+            "topics of the capture {name} may differ from the database: {}. `{}` mends that",
+            first_of(&report.differences),
+            Command::new("vltava captures").option("--capture", name).flag("--repair")
         )));
     }
     if !report.omissions.is_empty() {

@@ -14,7 +14,9 @@ use super::events_of_topic::AskedTopic;
 use super::permissions::{self, Permission};
 use vltava_protocol::calendar::iso;
 use vltava_protocol::events::{Answer, Class, Event, HIDDEN, Kind, Question};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::json::decode;
+use vltava_protocol::wire::codec::UnknownTags;
 use vltava_security::vocabulary::CLUSTER_NAME;
 
 /// The longest wait for the active controller's latest events.
@@ -26,6 +28,13 @@ impl Call {
     /// Records a change that the caller has made on this node.
     pub(super) fn record_change(&self, event: Event) {
         self.context.history.recorder.record(event.by(self.session.principal()));
+    }
+
+    /// Whether a request that consumers or producers send too comes from an administrator: from an
+    /// admin client, or with the tagged field that says so among its `tags`.
+    pub(super) fn is_by_admin(&self, tags: &UnknownTags) -> bool {
+        self.client_id.as_deref().is_some_and(|id| id.starts_with("adminclient-"))
+            || tags.get(tag::BY_ADMIN).is_some()
     }
 }
 

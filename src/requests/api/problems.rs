@@ -272,6 +272,14 @@ fn notices(context: &Context) -> Vec<Problem> {
         )));
     }
 
+    let unencrypted = context.partitions.unencrypted.lock().clone();
+    if let Some(why) = unencrypted.values().next() {
+        let names = list_names(unencrypted.keys().cloned().collect());
+        problems.push(Code::RecordsUnencrypted.problem(format!(
+            "records from before their topic's key cannot be encrypted: {names}: {why}"
+        )));
+    }
+
     for (broker, partitions) in context.partitions.awaited_by_compaction() {
         problems.push(Code::CompactionWaits.problem(format!(
             "compaction keeps the tombstones and transaction markers of {} partitions until broker {broker} is in sync: {}",

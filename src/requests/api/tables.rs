@@ -18,12 +18,13 @@ use vltava_metadata::Image;
 use vltava_metadata::tables::{self, Mode};
 use vltava_objects::lake::Lake;
 use vltava_objects::object_store::Found;
+use vltava_protocol::advice::Command;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::extensions::tag;
 use vltava_protocol::json::encode;
 use vltava_protocol::problems::{Code, Problem};
-use vltava_protocol::tables::{CLIENT_ID, Count, Entry, Status, Writing, swapped};
-use vltava_protocol::types::{Millis, TopicId};
+use vltava_protocol::tables::{CLIENT_ID, Count, Entry, SUCCEEDS, Status, Writing, swapped};
+use vltava_protocol::types::{Millis, TopicId, list_items};
 use vltava_protocol::wire::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
@@ -137,11 +138,13 @@ pub(super) fn statuses(context: &Context) -> Vec<Status> {
     let image = context.image();
     let mut writers = context.tables.writers.lock().clone();
 
+    let mut superseded = superseded_problems(&image, &writers);
     let mut statuses = Vec::new();
     for (name, entry) in tables::entries(&image) {
         let writer = writers.remove(&entry.topic_id);
         let mut status = topic_status(context, &image, entry.topic_id, &entry.topic, writer);
         status.problems.extend(missing_tail_problem(context, &entry));
+        status.problems.extend(superseded.remove(name).unwrap_or_default());
         statuses.push(Status { name: name.to_owned(), entry: Some(entry), ..status });
     }
 
@@ -197,7 +200,41 @@ pub(super) fn problems(context: &Context) -> Vec<Problem> {
     let entries = tables::entries(&image).map(|(_, entry)| entry);
     let lacking = entries.filter(|entry| entry.lacking.keys().next() == Some(&context.node_id));
     let written = named.flat_map(|(topic, writer)| writer_problems(context, &image, topic, writer));
-    written.chain(lacking.filter_map(|entry| missing_tail_problem(context, &entry))).collect()
+    written
+        .chain(lacking.filter_map(|entry| missing_tail_problem(context, &entry)))
+        .chain(superseded_problems(&image, &writers).into_values().flatten())
+        .collect()
+}
+
+/// The problems, by the names of the new tables, that one of the `writers` puts the rows of a topic
+/// into a new table, while queries may still read the table of a deleted topic of that name.
+fn superseded_problems(
+    image: &Image,
+    writers: &BTreeMap<TopicId, Writing>,
+) -> BTreeMap<String, Vec<Problem>> {
+    let mut problems = BTreeMap::<String, Vec<Problem>>::new();
+    for (old, entry) in tables::entries(image) {
+        let Some(id) = image.topics.id(&entry.topic) else { continue };
+        // A writer knows the table's properties once it knows its lag.
+        let Some(writer) = writers.get(&id).filter(|writer| writer.lag.is_some()) else { continue };
+        let kept = Vec::from_iter(list_items(writer.succeeds.as_deref().unwrap_or_default()));
+        if id == entry.topic_id || kept.contains(&old) {
+            continue;
+        }
+        let Some((new, _)) = tables::table_of_topic(image, id) else { continue };
+        let property = format!("{SUCCEEDS}={}", [&kept[..], &[old]].concat().join(","));
+        let keep = Command::new("vltava tables")
+            .option("--alter", new)
+            .option("--set", &property)
+            .flag("--execute");
+        let text = format!(
+            "has a new name: {old} belongs to a deleted topic, and the new rows go to {new}. Point \
+             your queries there. Then drop {old}, or keep it with `{keep}`"
+        );
+        let found = problem(Code::TableDiffers, &entry.topic, &text);
+        problems.entry(new.to_owned()).or_default().push(found);
+    }
+    problems
 }
 
 /// The problem that a table lacks the last records of its deleted topic, if that was noted

@@ -17,17 +17,21 @@ use super::permissions;
 use vltava_client::internal_topic::for_each_record;
 use vltava_metadata::{Image, tenants};
 use vltava_protocol::tenants::{DISK, Tenant};
-use vltava_protocol::types::{NodeId, host_port};
+use vltava_protocol::types::{NodeId, TopicIdPartition, host_port};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::together::together;
 
 /// The longest wait for another broker, and for the removal of deleted segments.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The longest time for which the first measurement delays requests, since a disk may hang.
+const FIRST_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The most that is unpacked to find out whether a batch helps to free space.
 const UNPACKED_MAX: usize = 1 << 20;
 /// The longest key that is parsed to find out whether its record is a note of `vltava apply`.
 const NOTE_KEY_BYTES_MAX: usize = 4 << 10;
+
+type SizesAtRest = BTreeMap<TopicIdPartition, u64>;
 
 /// A broker's knowledge of the tenants.
 #[derive(Default)]
@@ -40,6 +44,12 @@ pub struct Tenants {
     refusing: Mutex<Vec<Arc<Replica>>>,
     /// The tenants that are at their limit on some broker, each with the bytes that it may still write to free space.
     full: Mutex<BTreeMap<String, u64>>,
+    /// The sizes of the tenants' logs that have not been opened since the start. They cannot change.
+    at_rest: Mutex<SizesAtRest>,
+    /// Held during a measurement, so that an older one cannot overwrite a newer one.
+    measuring: tokio::sync::Mutex<()>,
+    /// Set by the measurement that precedes the broker's first request.
+    first_measurement: tokio::sync::OnceCell<()>,
 }
 
 impl Tenants {
@@ -110,8 +120,18 @@ pub(super) async fn visible(call: &Call) -> Vec<Tenant> {
     tenants
 }
 
+/// Enforces the limits once before a broker serves its first request, so that a restart lifts none.
+pub(crate) async fn enforce_limits_at_start(context: &Arc<Context>) {
+    let measure = || async {
+        // After a timeout, the regular measurements set the limits.
+        let _ = timeout(FIRST_WAIT_MAX, enforce_limits(context)).await;
+    };
+    context.tenants.first_measurement.get_or_init(measure).await;
+}
+
 /// Measures the tenants, and decides which partitions refuse records.
 pub async fn enforce_limits(context: &Arc<Context>) {
+    let _measuring = context.tenants.measuring.lock().await;
     let image = context.image();
     let limits = tenants::limits(&image);
     // If the last limit has just been removed, `local` still lists its tenant. One more round must
@@ -184,6 +204,30 @@ async fn ask_others(context: &Context, image: &Image) {
     last_answers.retain(|id, _| others.iter().any(|broker| broker.id == *id));
 }
 
+/// The bytes of a replica's log. The size of a log that has not been opened is in `known`, or else
+/// is read from the disk, and is noted in `at_rest` for the next measurement.
+fn size(
+    context: &Context,
+    replica: &Replica,
+    known: &SizesAtRest,
+    at_rest: &mut SizesAtRest,
+) -> u64 {
+    let in_view = replica.shared_view().size();
+    if in_view > 0 || replica.open_view().is_some() {
+        return in_view;
+    }
+
+    let on_disk = || {
+        if replica.is_offline() || replica.device().is_stuck() {
+            return None;
+        }
+        context.logs.as_ref()?.size_at_rest(replica.log_dir(), &replica.name).ok()
+    };
+    let Some(bytes) = known.get(&replica.id).copied().or_else(on_disk) else { return 0 };
+    at_rest.insert(replica.id, bytes);
+    bytes
+}
+
 /// Measures what each tenant in `limits` uses on this broker, and marks the replicas that must
 /// refuse records: those of the partitions with a replica on a broker where their tenant is at its
 /// limit.
@@ -191,12 +235,15 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
     let state = &context.tenants;
     let mut refusing = BTreeMap::new();
     let mut new_allowances = BTreeMap::new();
+    let mut at_rest = state.at_rest.lock();
+    let known = std::mem::take(&mut *at_rest);
     for tenant in &mut limits {
         let replicas: Vec<_> = tenants::topics(image, &tenant.prefix)
             .flat_map(|topic| topic.registrations())
             .filter_map(|(id, registration)| Some((context.partitions.get(&id)?, registration)))
             .collect();
-        tenant.bytes = replicas.iter().map(|(replica, _)| replica.shared_view().size()).sum();
+        tenant.bytes =
+            replicas.iter().map(|(replica, _)| size(context, replica, &known, &mut at_rest)).sum();
         tenant.partitions = tenants::partitions(image, &tenant.prefix);
         let Some(limit) = tenant.bytes_max else { continue };
 

@@ -146,10 +146,10 @@ pub(super) async fn take_out_denied_restores(
 /// Wraps a request that may destroy offsets with its sender, so that the coordinator can keep the
 /// offsets for undo and say who has changed them.
 pub(super) fn with_sender(call: &Call, request: GroupRequest, restores: bool) -> GroupRequest {
-    let is_admin = call.client_id.as_deref().is_some_and(|id| id.starts_with("adminclient-"));
     let who = call.session.principal().to_string();
-    let mut sender = Sender { who, is_admin, restores, ..Sender::default() };
+    let mut sender = Sender { who, restores, ..Sender::default() };
     if let GroupRequest::CommitOffsets { request, .. } = &request {
+        sender.is_admin = call.is_by_admin(&request.unknown_tags);
         sender.restoring = request.unknown_tags.get(tag::UNDO).and_then(|json| decode(json).ok());
         sender.undoes = undoes(&request.unknown_tags);
     }

@@ -98,8 +98,8 @@ pub(super) async fn greet(
     // Without SASL the principal is final. An LDAP directory may still add its groups, or refuse
     // it.
     let is_from_directory = false;
-    let member =
-        security.member(principal, is_from_directory).await.map_err(|failure| failure.logged)?;
+    let member = security.member(principal, is_from_directory, &spec.context.image()).await;
+    let member = member.map_err(|failure| failure.logged)?;
     if security.tls.is_some() {
         metrics.succeeded(&spec.name);
     }

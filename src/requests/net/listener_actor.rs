@@ -153,6 +153,10 @@ async fn accept(
         return refuse_new_connections(&spec.socket, alive).await;
     }
 
+    if spec.kind == ListenerKind::Broker {
+        crate::api::tenants::enforce_limits_at_start(&spec.context).await;
+    }
+
     // Mirror links find the listener here, for as long as this function runs.
     let serving: Arc<dyn std::any::Any + Send + Sync> = Arc::new(spec.clone());
     spec.context.serving.lock().insert(spec.name.to_string(), Arc::downgrade(&serving));

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::http::Url;
 use crate::sasl::{ALLOWED_URLS, JAVA_ALLOWED_FILES, JAVA_ALLOWED_URLS, Lookup, Mechanism};
+use vltava_config::user_file;
 use vltava_protocol::types::list_items;
 
 /// The value of a setting that is an address.
@@ -130,8 +131,8 @@ impl<T> Watched<T> {
             return Ok(value.clone());
         }
 
-        let text =
-            std::fs::read_to_string(&self.path).map_err(|error| failed(error.to_string()))?;
+        let bytes = user_file::read(&self.path).map_err(|error| failed(error.to_string()))?;
+        let text = vltava_protocol::encoding::decode_lossy(&bytes);
         let value = Arc::new((self.read)(text.trim()).map_err(failed)?);
         *last = Some((stamp, value.clone()));
         Ok(value)

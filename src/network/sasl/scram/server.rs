@@ -291,7 +291,8 @@ fn parse_last(message: &[u8]) -> Option<(&str, &str, Vec<u8>)> {
     Some((signed, nonce, STANDARD.decode(proof).ok()?))
 }
 
-/// A user name. It has `=2C` for a comma and `=3D` for an equals sign.
+/// A user name. It has `=2C` for a comma and `=3D` for an equals sign. RFC 5802 allows all of UTF-8;
+/// Kafka takes only ASCII here, although it stores a password for any name.
 fn name(encoded: &str) -> Option<String> {
     let mut parts = encoded.split('=');
     let mut name = parts.next()?.to_owned();
@@ -304,7 +305,7 @@ fn name(encoded: &str) -> Option<String> {
         name.push(sign);
         name.push_str(rest);
     }
-    (!name.is_empty() && name.bytes().all(|byte| matches!(byte, 1..=0x7f))).then_some(name)
+    (!name.is_empty() && !name.contains('\0')).then_some(name)
 }
 
 fn is_nonce(text: &str) -> bool {

@@ -113,7 +113,8 @@ impl Credentials {
         // Add the user's groups from the directory, if the listener has one. The login is then
         // valid only as long as the directory's answer about the user (`lease`).
         let is_from_directory = directory_valid_ms.is_some();
-        let Member { principal, lease } = security.member(principal, is_from_directory).await?;
+        let Member { principal, lease } =
+            security.member(principal, is_from_directory, &users.image).await?;
 
         // `Grant::is_current` ends the login when the SCRAM credential or the listener's settings
         // change, so the grant remembers both.

@@ -132,6 +132,20 @@ fn principal_and_session_ms(
     (principal, session_ms)
 }
 
+/// Fails if the login is by a delegation token whose owner or requester is gone. Returns the leases
+/// of the directory's answers about these users.
+async fn check_token_users(
+    security: &ListenerSecurity,
+    identity: &Identity,
+    image: &Image,
+) -> Result<Vec<Lease>, Failure> {
+    let token = identity.by_token.as_ref().and_then(|id| image.delegation_tokens.get(id));
+    match token {
+        Some(token) => security.check_users_of(token, image).await,
+        None => Ok(Vec::new()),
+    }
+}
+
 impl Authentication {
     /// The state of a connection that is already authenticated as `principal`.
     pub fn known(principal: Principal) -> Self {
@@ -372,25 +386,22 @@ impl Authentication {
 
         // The exchange is over. A proven user may still be refused: by the directory, which is
         // asked for its groups, or because it is not the user of the first login.
-        let progress = match proved {
-            Ok((message, identity)) => {
-                let (principal, session_ms) = self.new_session(&identity, mechanism, users.now_ms);
-                match self
-                    .finish_login(&security, principal, is_from_directory, session_ms, now)
-                    .await
-                {
-                    Ok(()) => Progress::Done { message, session_ms },
-                    Err(failure) => Progress::Failed(failure),
-                }
-            }
-            Err(failure) => Progress::Failed(failure),
-        };
+        let finishing = async {
+            let (message, identity) = proved?;
+            let (principal, session_ms) = self.new_session(&identity, mechanism, users.now_ms);
+            let leases = check_token_users(&security, &identity, &users.image).await?;
+            let member = security.member(principal, is_from_directory, &users.image).await?;
+            self.admit(member.principal, session_ms, now)?;
 
-        if matches!(progress, Progress::Done { .. }) {
+            // From here on, the connection ends when what its login rests on is gone.
+            self.hold(member.lease);
             let user = self.principal().name();
-            *login.basis.lock() =
-                evidence.map(|evidence| Basis::new(evidence, user, users, &security));
-        }
+            let basis = evidence.map(|evidence| Basis::new(evidence, user, users, &security));
+            *login.basis.lock() = basis.map(|basis| basis.with_leases(leases));
+            Ok::<_, Failure>(Progress::Done { message, session_ms })
+        };
+        let progress = finishing.await.unwrap_or_else(Progress::Failed);
+
         *login.stage.lock() = match progress {
             Progress::Done { .. } => Stage::Done { mechanism, next_login_at },
             _ => Stage::Failed,
@@ -408,23 +419,6 @@ impl Authentication {
     ) -> (Principal, i64) {
         let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
         principal_and_session_ms(identity, reauth_max_ms.unwrap_or(NO_LIMIT), now_ms)
-    }
-
-    /// Adds the groups from the LDAP directory to a proven user, and opens the connection to its
-    /// requests. `is_from_directory` tells that the directory has checked the password.
-    async fn finish_login(
-        &self,
-        security: &ListenerSecurity,
-        principal: Principal,
-        is_from_directory: bool,
-        session_ms: i64,
-        now: Instant,
-    ) -> Result<(), Failure> {
-        let member = security.member(principal, is_from_directory).await?;
-        self.admit(member.principal, session_ms, now)?;
-        // From here on, the connection ends when the directory's answer about the user expires.
-        self.hold(member.lease);
-        Ok(())
     }
 
     /// Makes the connection end when the directory's answer about its user is no longer valid.

@@ -6,6 +6,7 @@
 
 use crate::api::context::Call;
 use crate::api::masks::guards;
+use crate::api::masks::spelling::{Tags, refuse_misspelt_tags};
 use crate::api::schemas::protection::check_policy;
 use crate::api::{config_changes, forward, permissions, topic_rules};
 use vltava_config::Config;
@@ -49,6 +50,8 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let checked =
         topic_rules::refuse_settings(&call.context, resources, validated, check_replacement_rules)
             .await;
+    let changes = Vec::from_iter(resources.iter().map(|it| (guarded_change(it), Tags::Set)));
+    let checked = Box::pin(refuse_misspelt_tags(&call, changes, checked)).await;
     let local_results = resources
         .iter()
         .zip(checked)

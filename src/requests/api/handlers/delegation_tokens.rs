@@ -3,16 +3,18 @@
 //!
 //! Only an authenticated client may ask, and not one that has logged in with a token. Without
 //! `delegation.token.secret.key` there are no tokens. Creating a token for somebody else needs a
-//! permission. A token's owner and its renewers may renew and expire it.
+//! permission. A token's owner and its renewers may expire it, and renew it while its users exist.
 //!
 //! Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, _AUTH_DISABLED, _AUTHORIZATION_FAILED, _NOT_FOUND, _OWNER_MISMATCH and
 //! _EXPIRED; INVALID_PRINCIPAL_TYPE.
+
+use std::sync::Arc;
 
 use crate::api::context::Call;
 use crate::api::{forward, permissions};
 use vltava_config::SecurityProtocol;
 use vltava_controller::delegation_tokens::owner;
-use vltava_metadata::access::DelegationToken;
+use vltava_metadata::access::{DelegationToken, UserSource};
 use vltava_network::sasl::scram::secret_of_token;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::principal::{Principal, is_group_or_role};
@@ -29,6 +31,8 @@ use vltava_protocol::wire::messages::expire_delegation_token::{
 use vltava_protocol::wire::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
+use vltava_security::listener::ListenerSecurity;
+use vltava_security::users::ClusterUsers;
 
 /// Checks that the client has authenticated, and not with a delegation token.
 fn check_client(call: &Call) -> Result<(), ErrorCode> {
@@ -70,19 +74,80 @@ async fn check_creation(
     Ok(())
 }
 
+/// The security of the client's listener. None for an enveloped request: only the broker that has
+/// forwarded it knows the users.
+fn security_of(call: &Call) -> Option<Arc<ListenerSecurity>> {
+    if call.session.misdirected.is_some() {
+        return None;
+    }
+    let security = call.context.listeners.lock().get(&*call.session.listener)?.upgrade()?;
+    Some(security.load_full())
+}
+
+/// Notes in `request` which places have the token's `owner` and its requester.
+async fn with_sources(
+    call: &Call,
+    mut request: CreateDelegationTokenRequest,
+    owner: &Principal,
+) -> Result<CreateDelegationTokenRequest, ErrorCode> {
+    let Some(security) = security_of(call) else { return Ok(request) };
+    let users = ClusterUsers { image: call.context.image(), now_ms: call.context.clock.now() };
+    let mut sources = [UserSource::Unknown; 2];
+    for (source, user) in sources.iter_mut().zip([owner, call.session.principal()]) {
+        let found = security.source_of(user, &users.image).await;
+        *source = found.map_err(|_| ErrorCode::RequestTimedOut)?;
+    }
+
+    // A user who was just removed has no source, and its connection may be open for another second.
+    // Asking as for a node spares a login whose password was only replaced.
+    if call.session.authentication.end(&users, || true).is_some() {
+        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
+    request.unknown_tags = UserSource::tags(sources);
+    Ok(request)
+}
+
+/// Checks that the client may renew tokens, and that the users of the one with this `secret` exist.
+async fn check_renewal(call: &Call, secret: &[u8]) -> Result<(), ErrorCode> {
+    check_client(call)?;
+    let config = call.context.config.load_full();
+    let Some((security, key)) = security_of(call).zip(config.delegation_token_secret_key()) else {
+        return Ok(());
+    };
+
+    let image = call.context.image();
+    let caller = call.session.principal().as_str();
+    let token = image
+        .delegation_tokens
+        .values()
+        .find(|token| involves(token, caller) && secret_of_token(key, &token.token_id) == secret)
+        .cloned();
+    // The controller has the errors for any other token.
+    let Some(token) = token else { return Ok(()) };
+    match security.check_users_of(&token, &image).await {
+        Ok(_) => Ok(()),
+        Err(failure) if failure.is_temporary => Err(ErrorCode::RequestTimedOut),
+        Err(_) => Err(ErrorCode::DelegationTokenExpired),
+    }
+}
+
 /// Has the controller create a token. An error response names the owner and the requester too, as
 /// in Kafka.
 pub(crate) async fn create(
-    call: Call,
+    mut call: Call,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
+    // The request is forwarded with a tagged field. Version 2 adds only those to version 1.
+    call.version = call.version.max(2);
     let caller = call.session.principal().clone();
     let owner = owner(&request, &caller);
     let default_timeout = None;
-    let answer = match check_creation(&call, &request, &owner).await {
-        Ok(()) => forward::ask(&call, request, default_timeout).await,
-        Err(code) => Err(code),
+    let creating = async {
+        check_creation(&call, &request, &owner).await?;
+        let request = with_sources(&call, request, &owner).await?;
+        forward::ask(&call, request, default_timeout).await
     };
+    let answer = creating.await;
 
     let mut response = answer.unwrap_or_else(|code| CreateDelegationTokenResponse {
         error_code: code.code(),
@@ -108,7 +173,7 @@ pub(crate) async fn renew(
     call: Call,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
-    let answer = match check_client(&call) {
+    let answer = match check_renewal(&call, &request.hmac).await {
         Ok(()) => forward::ask(&call, request, None).await,
         Err(code) => Err(code),
     };

@@ -9,6 +9,7 @@
 use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
 use crate::api::masks::guards;
+use crate::api::masks::spelling::{Tags, refuse_misspelt_tags};
 use crate::api::schemas::protection::check_policy;
 use crate::api::{captures, forward, permissions, tables, topic_rules};
 use vltava_config::Config;
@@ -80,6 +81,8 @@ pub(crate) async fn handle(
     let checked =
         topic_rules::refuse_settings(&call.context, resources, validated, check_incremental_rules)
             .await;
+    let changes = Vec::from_iter(resources.iter().map(|it| (guarded_change(it), tags_in(it))));
+    let checked = Box::pin(refuse_misspelt_tags(&call, changes, checked)).await;
 
     let mut local_results = Vec::with_capacity(resources.len());
     for (resource, result) in resources.iter().zip(checked) {
@@ -139,6 +142,16 @@ fn guarded_change(resource: &AlterConfigsResource) -> guards::Change<'_> {
         .find(|change| change.name == MASKED_TAGS)
         .and_then(|change| change.value.as_deref());
     guards::Change { kind: ResourceType(kind), name, tags, keys, replaces_all: false }
+}
+
+/// What the change of `resource` does with its value for `masked.tags`.
+fn tags_in(resource: &AlterConfigsResource) -> Tags {
+    let change = resource.configs.iter().find(|change| change.name == MASKED_TAGS);
+    match change.and_then(|change| Operation::from_code(change.config_operation)) {
+        Some(Operation::Set) => Tags::Set,
+        Some(Operation::Append) => Tags::Appended,
+        _ => Tags::Removed,
+    }
 }
 
 fn type_and_name(resource: &AlterConfigsResource) -> (i8, &str) {

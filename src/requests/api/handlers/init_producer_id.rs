@@ -13,6 +13,7 @@ use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::events::Kind;
 use vltava_protocol::wire::messages::init_producer_id::{
     InitProducerIdRequest, InitProducerIdResponse,
 };
@@ -69,10 +70,16 @@ async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Prod
         expected,
         fresh_id,
     });
-    match reply.await? {
-        TransactionReply::Init(producer) => producer,
-        reply => Err(reply.error()),
+    let producer = match reply.await? {
+        TransactionReply::Init(producer) => producer?,
+        reply => return Err(reply.error()),
+    };
+
+    if call.is_by_admin(&request.unknown_tags) {
+        let text = format!("aborted any open transaction of {id}, and fenced its producer");
+        call.record_change(Kind::Data.event(text));
     }
+    Ok(producer)
 }
 
 /// The id and epoch that the producer already has. It must give both or neither.

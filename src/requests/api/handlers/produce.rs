@@ -92,6 +92,8 @@ enum BatchState {
         answer: oneshot::Receiver<AppendResult>,
         /// `None` if the producer is not idempotent.
         sequence: Option<Sequence>,
+        /// Whether a gap before the batch may only mean that it has come before an earlier one.
+        may_be_early: bool,
     },
     /// Written to the partition with this index.
     Appended(i32, Appended),
@@ -120,14 +122,18 @@ impl BatchState {
     /// partition. That may take seconds, so it is not tried again for the other partitions of the
     /// request.
     async fn wait(&mut self, deadline: Instant, may_confirm_leadership: &mut bool) -> bool {
-        if let Self::Sent { index, replica, answer, sequence } = self {
+        if let Self::Sent { index, replica, answer, sequence, may_be_early } = self {
             let mut result = wait_for_reply(replica, answer, deadline, sequence.is_some()).await;
 
-            // A sequence error is fatal for the producer, and may be wrong if this node has been
-            // replaced as the leader: it then lacks the batches that the new leader has accepted.
-            if let Err(error) = &result
-                && error.code == ErrorCode::OutOfOrderSequenceNumber
-            {
+            let is_out_of_order =
+                matches!(&result, Err(error) if error.code == ErrorCode::OutOfOrderSequenceNumber);
+            if is_out_of_order && *may_be_early {
+                // After a sequence error librdkafka numbers its unanswered batches anew, and so
+                // doubles those that the log has. Like an unknown producer, it retries them first.
+                result = Err(ErrorCode::UnknownProducerId.into());
+            } else if is_out_of_order {
+                // The error is fatal for the producer, and may be wrong if this node has been
+                // replaced as the leader: it then lacks the batches that the new leader has accepted.
                 *may_confirm_leadership = *may_confirm_leadership && replica.still_leads().await;
                 if !*may_confirm_leadership {
                     result = Err(ErrorCode::NotLeaderOrFollower.into());
@@ -696,6 +702,9 @@ fn send(
     // With `acks=0` there is no response, and so no retry that the batch could overtake.
     append.may_overtake =
         batch_context.acks != 0 && may_follow_refused_batch(call, &replica, sequence);
+    // Only among several replicas can a batch be in the log while its producer has no answer.
+    let may_be_early =
+        append.may_overtake && !checked.header.is_transactional() && !replica.is_alone();
 
     if let Some(id) = batch_context.transactional_id
         && checked.header.is_transactional()
@@ -718,7 +727,7 @@ fn send(
 
     replica.traffic().records_in(bytes, count);
     call.note_use(replica.id.topic_id, Use::Writes);
-    Ok(BatchState::Sent { index, replica, answer, sequence })
+    Ok(BatchState::Sent { index, replica, answer, sequence, may_be_early })
 }
 
 /// Whether an earlier batch of the same producer may have been refused, and may come again.
@@ -811,8 +820,13 @@ mod tests {
         for index in 0..5 {
             let (reply, answer) = oneshot::channel();
             reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();
-            let mut started =
-                BatchState::Sent { index, replica: replica.clone(), answer, sequence: None };
+            let mut started = BatchState::Sent {
+                index,
+                replica: replica.clone(),
+                answer,
+                sequence: None,
+                may_be_early: false,
+            };
             assert!(!started.wait(begun, &mut is_sure).await);
             let BatchState::Refused(response) = started else {
                 panic!("the partition has refused it")

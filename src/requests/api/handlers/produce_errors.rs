@@ -48,7 +48,7 @@ pub(super) fn note_failure(
     refused_batches::note(call, (name, id, response.index), batch, code);
 
     if code == ErrorCode::UnknownProducerId {
-        let text = "The partition does not know this producer. Retry, earliest batch first.";
+        let text = "An earlier batch of this producer may be missing. Retry, earliest batch first.";
         response.error_code = ErrorCode::NotEnoughReplicas.code();
         response.error_message = Some(text.to_owned());
     }

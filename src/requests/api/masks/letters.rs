@@ -14,8 +14,8 @@ use super::{Bounds, Mask, Served, batches, load, strategies};
 use crate::api::context::Call;
 use crate::api::permissions::Permission;
 use vltava_log::view::RecordsSlice;
-use vltava_metadata::Image;
 use vltava_metadata::masks::{self, LETTER_PSEUDONYMS, WHOLE_KEYS};
+use vltava_metadata::{Image, mirrors};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{TopicId, TopicIdPartition, list_items};
 use vltava_protocol::wire::records::{Batch, Record, RecordsError, split};
@@ -36,6 +36,8 @@ const PASSES_MAX: usize = 16;
 pub(super) struct Selection {
     /// The topic that they come from.
     topic: String,
+    /// Its name in their headers, which lacks the prefix of a mirror.
+    named: String,
     /// What that topic replaces by pseudonyms now, as the header [`LETTER_PSEUDONYMS`] would list it.
     current: String,
     /// The items of `current` that are pseudonyms in these letters already.
@@ -43,17 +45,20 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// The letters from `topic` that are like one whose header lists `pseudonyms`.
-    fn new(image: &Image, topic: &str, pseudonyms: &str) -> Self {
-        let current = masks::pseudonyms_in_copies(image, topic);
+    /// The letters that are like one whose headers have the topic `named`, and list `pseudonyms`.
+    /// `None` if their topic, whose name here begins with `prefix`, has no mask.
+    fn new(image: &Image, prefix: &str, named: &str, pseudonyms: &str) -> Option<Self> {
+        let topic = format!("{prefix}{named}");
+        masks::of_copies(image, &topic)?;
+        let current = masks::pseudonyms_in_copies(image, &topic);
         let replaced = shared_items(&current, pseudonyms).map(str::to_owned).collect();
-        Self { topic: topic.to_owned(), current, replaced }
+        Some(Self { topic, named: named.to_owned(), current, replaced })
     }
 
     pub(super) fn has(&self, record: &Record<'_>) -> bool {
         origin(record).is_some_and(|(topic, pseudonyms)| {
             let replaced = self.replaced.iter().map(String::as_str);
-            topic == self.topic && shared_items(&self.current, pseudonyms).eq(replaced)
+            topic == self.named && shared_items(&self.current, pseudonyms).eq(replaced)
         })
     }
 
@@ -77,10 +82,18 @@ fn origin<'a>(record: &Record<'a>) -> Option<(&'a str, &'a str)> {
     Some((text(TOPIC_HEADER)?, text(LETTER_PSEUDONYMS).unwrap_or_default()))
 }
 
+/// The prefix that a mirror has given to the name of the queue `id`, and so to its letters' topics.
+fn mirror_prefix(image: &Image, id: TopicId) -> &str {
+    let source_name = mirrors::mirror_of(image, id).and_then(|mirror| mirror.source_name);
+    let both = image.topics.name(id).zip(source_name);
+    both.and_then(|(name, source_name)| name.strip_suffix(source_name.as_str())).unwrap_or_default()
+}
+
 /// Whether the topic `id` may have dead letters from a masked topic.
 pub(in crate::api) fn may_need_masks(image: &Image, id: TopicId) -> bool {
     let is_queue = image.topics.name(id).is_some_and(|name| {
-        name.starts_with(QUEUE_PREFIX)
+        let at_start = |at| at == 0 || at == mirror_prefix(image, id).len();
+        name.match_indices(QUEUE_PREFIX).any(|(at, _)| at_start(at))
             || image
                 .configs
                 .topic(name)
@@ -108,7 +121,8 @@ pub(in crate::api) async fn mask(
     let surveying = spawn_blocking(move || {
         let _slot = slot;
         let stored = load(&slices, bounds).map_err(|error| error.code())?;
-        survey(&surveyed_image, &stored, bounds).map_err(|_| ErrorCode::CorruptMessage)
+        let prefix = mirror_prefix(&surveyed_image, id.topic_id);
+        survey(&surveyed_image, prefix, &stored, bounds).map_err(|_| ErrorCode::CorruptMessage)
     });
     let (mut served, selections) = surveying.await.map_err(|_| ErrorCode::UnknownServerError)??;
 
@@ -150,6 +164,7 @@ impl Mask {
 /// letters need. Fails if the very first batch is damaged.
 fn survey(
     image: &Image,
+    prefix: &str,
     stored: &Bytes,
     bounds: Bounds,
 ) -> Result<(Served, BTreeSet<Selection>), RecordsError> {
@@ -158,8 +173,8 @@ fn survey(
     let mut unpacked = 0;
     let mut offsets = 0;
     for batch in split(stored) {
-        let surveyed =
-            batch.and_then(|batch| Ok((batch, survey_batch(image, &batch, &mut selections)?)));
+        let surveyed = batch
+            .and_then(|batch| Ok((batch, survey_batch(image, prefix, &batch, &mut selections)?)));
         let (batch, batch_unpacked) = match surveyed {
             Ok(surveyed) => surveyed,
             Err(error) if length == 0 => return Err(error),
@@ -180,6 +195,7 @@ fn survey(
 /// Adds the passes that the letters of `batch` need to `selections`. Returns the records' size.
 fn survey_batch(
     image: &Image,
+    prefix: &str,
     batch: &Batch<'_>,
     selections: &mut BTreeSet<Selection>,
 ) -> Result<usize, RecordsError> {
@@ -191,10 +207,8 @@ fn survey_batch(
     let mut records = batch.stream(i32::MAX as usize)?;
     while let Some(record) = records.next_record()? {
         unpacked += record.size_in_bytes;
-        if let Some((topic, pseudonyms)) = origin(&record)
-            && masks::of_copies(image, topic).is_some()
-        {
-            selections.insert(Selection::new(image, topic, pseudonyms));
+        if let Some((topic, pseudonyms)) = origin(&record) {
+            selections.extend(Selection::new(image, prefix, topic, pseudonyms));
         }
     }
     Ok(unpacked)

@@ -24,6 +24,7 @@ mod details;
 pub(super) mod guards;
 pub(super) mod letters;
 mod origins;
+pub(super) mod spelling;
 mod waits;
 
 use std::hint::black_box;
