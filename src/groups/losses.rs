@@ -6,7 +6,7 @@
 //! that one request produces: records, replies and timers.
 //!
 //! On the wire, a reset is a commit like that of a consumer without membership. It counts as a reset if it comes from
-//! an admin client, moves an offset back, or replaces one from the time when the group had members.
+//! an administrator, moves an offset back, or replaces one from the time when the group had members.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ pub type LostOffsetsSink = Arc<dyn Fn(&str, Vec<LostOffsets>) -> Weak<()> + Send
 pub struct Sender {
     /// The principal that sent the request.
     pub who: String,
-    /// Whether its client id is that of an admin client.
+    /// Whether it commits as an administrator, and not as a consumer.
     pub is_admin: bool,
     /// Whether it commits for a topic that is being restored, and may not exist yet.
     pub restores: bool,

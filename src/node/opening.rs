@@ -45,6 +45,8 @@ pub(super) fn directories(
         return Err(Error::Config(advice));
     }
 
+    check_voters(config, &*files)?;
+
     let is_disk = files.is_disk();
     let mut logs = LogManager::open(files, &log_dirs, limits())?;
     // Checked before `name_dirs` writes anything, and read again afterwards, when all directories
@@ -58,6 +60,16 @@ pub(super) fn directories(
         choose_how_to_send(config, &logs);
     }
     Ok((logs, cluster_id, directory_ids))
+}
+
+/// Fails if a controller's `controller.quorum.voters` has changed too much since its last run.
+pub(super) fn check_voters(config: &Config, files: &dyn Files) -> Result<(), Error> {
+    if !config.is_controller() {
+        return Ok(());
+    }
+    let voters = config.controller_quorum_voters().iter().map(|voter| voter.id).collect();
+    let former = config.controller_quorum_former_voters();
+    vltava_raft::check_new_voters(files, &config.metadata_log_dir(), &voters, former)
 }
 
 /// Finds out for each directory of partitions whether its records can be sent without a copy, and

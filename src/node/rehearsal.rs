@@ -93,6 +93,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
         policy.err(),
         archive.err(),
         remote_metadata.err(),
+        crate::opening::check_voters(config, &Disk).err(),
     ];
     let errors = errors.iter().flatten().map(ToString::to_string).collect();
 

@@ -92,6 +92,7 @@ pub mod store;
 mod subscriber;
 pub mod voters;
 
+pub use configured::check_new_voters;
 pub use handle::{MAILBOX, Quorum};
 
 #[cfg(test)]

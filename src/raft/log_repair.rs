@@ -21,6 +21,7 @@ use vltava_log::names;
 use vltava_log::salvage::intact_batches;
 use vltava_log::scan::{ScanError, Scanner};
 use vltava_metadata::snapshot::{self, BATCH_UNPACKED_MAX, SnapshotId};
+use vltava_protocol::advice::quoted;
 use vltava_protocol::error::Error;
 use vltava_protocol::types::{LeaderEpoch, Millis, Offset};
 use vltava_protocol::wire::records::{Batch, BatchHeader, split};
@@ -138,21 +139,19 @@ fn read_history(
 /// The error for a sole voter that has lost the committed records up to `lost`: the operator decides. Later segments
 /// must be deleted with the truncation, or the next start would refuse them.
 fn sole_voter_error(segments: &[Segment], segment: &Path, damage: &Damage, lost: Offset) -> Error {
-    let later: Vec<String> = segments
-        .iter()
-        .filter(|(base, _)| *base > damage.segment)
-        .map(|(_, path)| path.display().to_string())
-        .collect();
+    let later = segments.iter().filter(|(base, _)| *base > damage.segment);
+    let later = Vec::from_iter(later.map(|(_, path)| quoted(&path.to_string_lossy())));
     let removal =
         if later.is_empty() { String::new() } else { format!(" && rm {}", later.join(" ")) };
     Error::Corrupt(format!(
         "{0}: the record at offset {1} is damaged, and committed records up to {lost} are behind it. No other \
          controller has them. Use `vltava storage recover` with a broker's copy (docs/recovery.md). If no other node \
          has one, restore a backup. Or give up all later changes: save the directory, remove its file \
-         quorum-committed, and run this before `vltava storage recover`: truncate --size={2} {0}{removal}",
+         quorum-committed, and run this before `vltava storage recover`: truncate --size={2} {3}{removal}",
         segment.display(),
         damage.offset,
-        damage.position
+        damage.position,
+        quoted(&segment.to_string_lossy())
     ))
 }
 

@@ -38,9 +38,13 @@ pub(super) fn revealed(
     let mut no_longer_masked = Vec::from_iter(before.tagged.difference(&after.tagged));
 
     // A masked field that reappears, still masked, under the same simple name has only moved with
-    // its renamed type. Such pairs cancel out.
+    // its renamed type. One that keeps an alias or its number is only renamed. Such pairs cancel out.
+    let is_same = |old: &str, new: &str| {
+        let identities = before.identities.get(old).zip(after.identities.get(new));
+        simple_name(new) == simple_name(old) || identities.is_some_and(|(a, b)| !a.is_disjoint(b))
+    };
     no_longer_masked.retain(|old| {
-        let moved = newly_masked.iter().position(|new| simple_name(new) == simple_name(old));
+        let moved = newly_masked.iter().position(|new| is_same(old, new));
         if let Some(index) = moved {
             newly_masked.remove(index);
         }
@@ -57,12 +61,12 @@ pub(super) fn revealed(
         }
     }
 
-    // Otherwise it may have been renamed, if more masked fields have gone than come, and a field
-    // with a new name is in clear.
+    // Otherwise it may have been renamed, if a field with a new name is in clear. Another new field
+    // with the tag proves nothing: it may hold other data.
     let clear_before = BTreeSet::from_iter(before.clear.iter().map(|path| simple_name(path)));
     let added: Vec<_> =
         added.into_iter().filter(|new| !clear_before.contains(&simple_name(new))).collect();
-    let may_be_renamed = no_longer_masked.len() > newly_masked.len() && !added.is_empty();
+    let may_be_renamed = !no_longer_masked.is_empty() && !added.is_empty();
     if !suspects_renaming || !may_be_renamed {
         return None;
     }
@@ -71,6 +75,26 @@ pub(super) fn revealed(
         list(no_longer_masked),
         list(added)
     ))
+}
+
+/// Whether the type with the listing `after` may be the one with `before` under a new name: it has all
+/// of that type's clear fields. Unless their names show that the types are `related`, they must also
+/// share two fields, and have equally many, or share a masked one.
+pub(super) fn looks_like(before: &Listing, after: &Listing, related: bool) -> bool {
+    let names =
+        |fields: &BTreeSet<String>| BTreeSet::from_iter(fields.iter().map(|it| simple_name(it)));
+    let clear = names(&before.clear);
+    let old = &clear | &names(&before.tagged);
+    let new = &names(&after.clear) | &names(&after.tagged);
+    if !clear.is_subset(&new) {
+        return false;
+    }
+
+    let shared = old.intersection(&new).count();
+    if related {
+        return shared > 0;
+    }
+    shared >= 2 && (old.len() == new.len() || shared > clear.len())
 }
 
 /// Tells how to end the wait at the records of a version that may reveal a masked field.
@@ -120,6 +144,7 @@ mod tests {
             ("A.id A.SSN", [true, true]),
             ("A.id A.number", [false, true]),
             ("A.id A.number!", [false, false]),
+            ("A.id A.number A.phone!", [false, true]),
             ("A.id", [false, false]),
             ("A.id A.ssn! B.ssn", [false, false]),
             ("v2.A.id v2.A.ssn! B.ssn", [false, false]),

@@ -28,6 +28,7 @@
 //!
 //! * `validator.rs` checks the schema ids of produced records.
 //! * `renaming.rs` moves another registry's subjects into the context of a link.
+//! * `lookalikes.rs` finds a masked record type that has got a new name.
 //! * `misreading.rs` finds the ids of another registry that mean other schemas here.
 //! * `values.rs` finds the schemas for a topic's table.
 
@@ -38,6 +39,7 @@ mod fault;
 mod fields;
 mod flaws;
 mod json;
+mod lookalikes;
 mod masker;
 mod masks;
 mod misreading;
@@ -53,6 +55,7 @@ mod scope;
 mod settings;
 mod sources;
 mod state;
+mod tag_names;
 #[cfg(test)]
 mod tests;
 mod validator;
@@ -69,5 +72,6 @@ pub use routes::{Need, Outcome, Rights, Setup, TopicMasks, answer};
 pub use settings::no_such_setting;
 pub use sources::Fingerprints;
 pub use state::State;
+pub use tag_names::carried_tags;
 pub use validator::{Strategy, Unparsed, Validator};
 pub use values::{TopicSchema, TopicSchemas};

@@ -62,11 +62,22 @@ pub(super) struct Family {
     analysis: OnceLock<Result<Analysis, String>>,
     /// The versions that may reveal a masked field, found on first use.
     revelations: OnceLock<Revelations>,
+    lookalikes: Mutex<Lookalikes>,
     bytes: AtomicUsize,
 }
 
 /// What a version may reveal, by its subject and number.
 type Revelations = BTreeMap<(Arc<str>, i32), String>;
+
+/// The subject of a type that another one looks like, and how that may reveal one of its fields.
+pub(super) type Lookalike = (Arc<str>, String);
+
+/// The lookalikes by subject and prefix, in the state of this revision.
+#[derive(Default)]
+struct Lookalikes {
+    found: BTreeMap<[String; 2], Option<Lookalike>>,
+    revision: Arc<()>,
+}
 
 /// The hidden fields of a family's versions.
 struct Analysis {
@@ -201,6 +212,7 @@ impl Family {
             subjects,
             analysis: OnceLock::new(),
             revelations: OnceLock::new(),
+            lookalikes: Mutex::default(),
             bytes: bytes.into(),
         }
     }
@@ -373,6 +385,24 @@ impl Family {
     pub(super) fn revelation(&self, state: &State, version: &Version) -> Option<&str> {
         let revelations = self.revelations.get_or_init(|| self.find_revelations(state));
         revelations.get(&(version.subject.clone(), version.number)).map(String::as_str)
+    }
+
+    /// Caches the result of `find`, which compares a subject with the other types of the whole registry.
+    pub(super) fn lookalike(
+        &self,
+        state: &State,
+        key: [String; 2],
+        find: impl FnOnce() -> Option<Lookalike>,
+    ) -> Option<Lookalike> {
+        // A list of approved fields hides a new field anyway.
+        if self.key.approval != Approval::All {
+            return None;
+        }
+        let mut cached = self.lookalikes.lock().unwrap_or_else(PoisonError::into_inner);
+        if !Arc::ptr_eq(&cached.revision, &state.revision) {
+            *cached = Lookalikes { found: BTreeMap::new(), revision: state.revision.clone() };
+        }
+        cached.found.entry(key).or_insert_with(find).clone()
     }
 
     /// Compares each version of the records' subjects with the last one before it that reveals

@@ -268,7 +268,9 @@ impl<'a> Side<'a> {
     /// field.
     pub(super) fn hold(&self, version: &'a Version) -> Option<String> {
         let family = self.family(&self.meanings(version));
-        family.revelation(self.state, version)?;
+        if family.revelation(self.state, version).is_none() {
+            self.renamed_type(version)?;
+        }
         let Version { subject, number, .. } = version;
         Some(format!(
             "version {number} of '{subject}' may reveal a masked field (see vltava schemas masks): {}",

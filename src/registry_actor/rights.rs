@@ -18,7 +18,7 @@ use vltava_metadata::mirrors;
 use vltava_metadata::{Image, masks};
 use vltava_network::http::Job;
 use vltava_observers::audit::Event;
-use vltava_protocol::acl::tag_resource;
+use vltava_protocol::acl::{SUBJECTS, tag_resource};
 use vltava_protocol::mirrors::link::SCHEMAS;
 use vltava_protocol::text::OnOneLine;
 use vltava_registry::{Need, Rights, TopicMasks};
@@ -223,7 +223,7 @@ fn topic_masks(settings: &ConfigMap) -> TopicMasks {
 }
 
 fn resource(subject: &str) -> String {
-    format!("/subjects/{subject}")
+    format!("{SUBJECTS}{subject}")
 }
 
 /// The precedence of a rule: of two rules, the higher decides. A resource without ACLs must not grant access to one
@@ -315,6 +315,10 @@ impl Rights for Acls<'_> {
         let link = mirror.and_then(|mirror| mirrors::link(image, &mirror.link));
         mirrors::is_mirrored(image, topic)
             && link.is_some_and(|link| link.prefix().is_some() || !link.is_on(SCHEMAS))
+    }
+
+    fn has_mirrored_topics(&self) -> bool {
+        mirrors::mirrors(&self.image).next().is_some()
     }
 
     fn weight_max(&self) -> usize {

@@ -451,6 +451,7 @@ impl Uploader {
         for (kind, problem) in [
             ("copying", lagging),
             ("deleting", deleting),
+            ("encrypting", self.tiering.progress_table.encryption_problem(limit_ms, now)),
             ("following", following),
             ("owner", owner),
         ] {

@@ -36,7 +36,7 @@ const REFERENCE_MS: Millis = 20;
 ///
 /// A mirror (a copy of another cluster's topic) may have other records under the same epochs after a
 /// truncation. But a truncation raises its leader epoch, so that must be unchanged.
-fn still_leads_same_log(replica: &Replica, leader_epoch: LeaderEpoch) -> bool {
+pub(super) fn still_leads_same_log(replica: &Replica, leader_epoch: LeaderEpoch) -> bool {
     replica.leads()
         && replica.is_tiered()
         && (replica.leader_epoch() == leader_epoch || !replica.settings().is_mirrored)
@@ -117,7 +117,7 @@ impl Tiering {
     }
 
     /// Waits until the node's upload quota has no debt, and then charges `bytes` to it.
-    async fn wait_for_quota(&self, bytes: u64) {
+    pub(super) async fn wait_for_quota(&self, bytes: u64) {
         loop {
             let config = self.tier().config.load_full();
             let now = self.monotonic_now();
@@ -236,7 +236,7 @@ impl Tiering {
     }
 
     /// Whether the remote log metadata shows that `remote` is being deleted, or no longer has it.
-    fn is_deleted(&self, replica: &Replica, remote: &RemoteSegment) -> bool {
+    pub(super) fn is_deleted(&self, replica: &Replica, remote: &RemoteSegment) -> bool {
         self.tier().segments(&replica.id).is_some_and(|segments| {
             segments
                 .get(remote.id)
@@ -384,6 +384,6 @@ fn epochs_in(epochs: &Epochs, start: Offset, end: Offset) -> Vec<EpochEntry> {
 
 /// The time limit for uploading `bytes`: five minutes plus a second per MiB. It doubles with the number of `failures`,
 /// so that an upload over a slow network succeeds eventually.
-fn deadline_ms(bytes: u64, failures: u32) -> Millis {
+pub(super) fn deadline_ms(bytes: u64, failures: u32) -> Millis {
     (300_000 + (bytes >> 20) as Millis * 1_000) << failures.min(4)
 }

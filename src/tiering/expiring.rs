@@ -18,8 +18,8 @@ impl Tiering {
     }
 
     /// Applies remote retention once to a partition that this node leads: moves the log start, and
-    /// deletes the remote segments before it. Then sweeps up orphaned objects, and has the keys of
-    /// encrypted remote segments wrapped by the topic's present master key.
+    /// deletes the remote segments before it. Then sweeps up orphaned objects, and brings the
+    /// remote segments of an encrypted topic under its present master key.
     pub(super) async fn expire(&self, replica: &Replica) -> Result<(), String> {
         let Some((view, copies)) = replica.open_view().zip(self.tier().segments(&replica.id))
         else {
@@ -56,6 +56,7 @@ impl Tiering {
         }
         deleted.and(self.note_log_start(replica).await)?;
         self.sweep(replica, leader.copied).await;
+        self.encrypt_older(replica).await;
         self.rekey(replica).await
     }
 

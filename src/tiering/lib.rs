@@ -10,8 +10,8 @@
 //!    runs.
 //! 2. [`reader_actor`] follows `__remote_log_metadata` (`reading`), and keeps what it has read in files (`snapshot`).
 //!    `writing` adds records, and waits until they are read back.
-//! 3. [`actor`] schedules the work of the partitions: `comparing` on every replica, `copying`, `expiring` and
-//!    `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs
+//! 3. [`actor`] schedules the work of the partitions: `comparing` on every replica, `copying`, `expiring`, `encrypting`
+//!    and `rekeying` on leaders, `deleting` for topics that are gone or not tiered any more. It also runs
 //!    `diskless_deleting`, which deletes the shared objects of diskless topics by the reports of `reporting`, with the
 //!    needs of `strays`, and keeps the files of `notes`.
 //! 4. `progress` has each leader's progress, for metrics and warnings.
@@ -48,6 +48,7 @@ mod comparing;
 mod copying;
 mod deleting;
 mod diskless_deleting;
+mod encrypting;
 mod expiring;
 mod machine;
 mod notes;

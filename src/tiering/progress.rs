@@ -75,6 +75,12 @@ pub(super) struct Progress {
     pub(super) noted: (Offset, Vec<Uuid>),
     /// When the store is next searched for this partition's orphaned objects.
     pub(super) sweep_at: Option<Millis>,
+    /// Why remote segments from before the topic's master key still lack it.
+    pub(super) encrypt_failure: Option<Failing>,
+    /// When their encryption may be tried again.
+    pub(super) encrypt_at: Millis,
+    /// Those of them that cannot be read, each with the reason.
+    pub(super) unreadable: BTreeMap<Uuid, String>,
 }
 
 impl Progress {
@@ -154,6 +160,20 @@ impl ProgressTable {
         let copying = upload_lag_problem(&partitions, limit_ms, now)
             .or_else(|| open_transaction_problem(&partitions, now));
         [copying, deletion_problem(&partitions, limit_ms, now)]
+    }
+
+    /// The message about remote segments whose encryption has failed for `limit_ms`, if there are any.
+    pub(super) fn encryption_problem(&self, limit_ms: Millis, now: Millis) -> Option<String> {
+        self.0.lock().values().find_map(|(name, progress)| {
+            let failing = progress.encrypt_failure.as_ref()?;
+            if !failing.has_lasted(limit_ms, now) {
+                return None;
+            }
+            Some(format!(
+                "remote segments from before their topic's key cannot be encrypted: {name}: {}",
+                failing.why
+            ))
+        })
     }
 
     /// The metrics of the partitions, and their sums for each topic and for the node.

@@ -38,7 +38,7 @@ fn with_master_names(copy: &RemoteSegment, masters: &[String]) -> RemoteSegment 
 
 impl Tiering {
     /// Rewraps those remote segments of a leader that do not have the topic's present master key.
-    /// Unencrypted segments stay so, and those whose key is destroyed stay as they are.
+    /// Those without a master key are left to `encrypting`, and those whose key is destroyed stay.
     pub(super) async fn rekey(&self, replica: &Replica) -> Result<(), String> {
         let storage = &self.tier().storage;
         // Nothing is done if the topic's encryption setting is lost. `master` is itself an

@@ -35,6 +35,9 @@ use vltava_protocol::types::{Millis, Offset};
 use vltava_protocol::wire::records::NO_TIMESTAMP;
 use vltava_runtime::system::DescriptorUser;
 
+/// The most batches that [`Segment::begins_compacted`] reads, so that it holds no disk for long.
+const COMPACTION_SAMPLE: usize = 1000;
+
 /// The directory of a log, shared by all its segments. The path changes when the directory is renamed.
 #[derive(Debug)]
 pub struct Place {
@@ -470,5 +473,18 @@ impl Segment {
             None::<()>
         })?;
         Ok(next)
+    }
+
+    /// Whether offsets are missing among the first batches, which only compaction brings about.
+    pub(crate) fn begins_compacted(self: &Arc<Self>) -> Result<bool, Error> {
+        let file = self.file()?;
+        let mut next = self.base_offset;
+        let mut batches = 0..COMPACTION_SAMPLE;
+        let found = self.walk(&*file, None, self.size(), |LocatedBatch { header, .. }| {
+            let has_gap = header.base_offset > next;
+            next = header.next_offset();
+            (has_gap || batches.next().is_none()).then_some(has_gap)
+        })?;
+        Ok(found.unwrap_or(false))
     }
 }

@@ -81,6 +81,23 @@ fn an_act_does_not_count_on_a_segment_that_is_shrunk() {
 }
 
 #[test]
+fn an_earlier_deletion_follows_its_topic_to_another_name() {
+    let files = MemoryFiles::new();
+    let logs = manager(&files);
+    let mut log = filled(&logs);
+    log.delete_records_for("User:a", 5, 3).unwrap();
+    log.note_deletion(Whole { topic_id: Uuid::ONE, ..Whole::default() }, 4).unwrap();
+    let kept = logs.note_deleted(0, log.rename_for_delete(Uuid::ONE).unwrap()).unwrap();
+    let other = TopicPartition::new("other", 0);
+    logs.restore_whole(&kept, &other, NEW, true).unwrap();
+
+    let dir = logs.path_of(0, &other).unwrap();
+    let all = folders(&files, &dir).unwrap();
+    assert_eq!(DeletedPrefix::find(&files, &dir, &all, 5).unwrap().offsets, 1..5);
+    assert_eq!(all[0].note.as_ref().unwrap().topic, "other");
+}
+
+#[test]
 fn a_deleted_log_returns_with_its_start_after_a_power_failure_at_any_step() {
     let at = TopicPartition::new("t", 0);
     let restore = |logs: &LogManager| {

@@ -310,10 +310,10 @@ impl LogManager {
         }
 
         if note.topic != partition.topic {
-            // The topic is restored under another name. Its earlier deletions can then no longer be
-            // undone, and its encryption keys, which are bound to the name, must be wrapped again.
+            // The topic is restored under another name. Its encryption keys are bound to the name,
+            // and so are the keys and the notes of its earlier deletions.
             for folder in folders(files, &kept.path)? {
-                remove(files, &folder.path)?;
+                self.rename_deletion(&folder, &kept.partition, partition)?;
             }
             data_keys::rebind(files, self.master_keys(), &kept.path, &kept.partition, partition)?;
         }
@@ -329,6 +329,31 @@ impl LogManager {
         self.install(kept.log_dir, &kept.path, partition)?;
         self.unlist_kept(&kept.partition, |listed| listed.path == kept.path);
         Ok(())
+    }
+
+    /// Makes the deletion in `folder` one of the partition `to`, so that it can still be undone. An
+    /// interrupted call may be repeated.
+    fn rename_deletion(
+        &self,
+        folder: &Folder,
+        from: &TopicPartition,
+        to: &TopicPartition,
+    ) -> Result<(), Error> {
+        let files = &**self.files();
+        // A note that cannot be decoded is never written again.
+        let Some(note) = &folder.note else { return Ok(remove(files, &folder.path)?) };
+        match data_keys::rebind(files, self.master_keys(), &folder.path, from, to) {
+            // The topic itself must return, even if a master key of its older records is gone.
+            Err(Error::Io(error)) if error.kind() == io::ErrorKind::Other => {
+                tracing::warn!(folder = %folder.path.display(), %error, "unreadable keys of deleted records");
+            }
+            rebound => rebound?,
+        }
+        Ok(write_note(
+            files,
+            &folder.path,
+            &UndoManifest { topic: to.topic.clone(), ..note.clone() },
+        )?)
     }
 
     /// Restores records that were deleted from the start of a log, as the log of a new topic: fills

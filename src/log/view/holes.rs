@@ -35,7 +35,7 @@ impl PartitionView {
             if segment.findings.records_end().is_some() {
                 continue;
             }
-            let end = match segment.read_next_offset() {
+            let end = match records_end(segment, next_base) {
                 // Readers do not get past damage, and report it themselves.
                 Err(Error::Corrupt(_)) => next_base,
                 end => end?,
@@ -54,6 +54,13 @@ impl PartitionView {
             (start < next_base && next_base < self.log_end_offset()).then_some(start..next_base)
         })
     }
+}
+
+/// Where the records of `segment` end, or `next_base` if compaction explains a gap after them.
+fn records_end(segment: &Arc<Segment>, next_base: Offset) -> Result<Offset, Error> {
+    let end = segment.read_next_offset()?;
+    // A replica that Kafka has copied from a compacted log has no other trace of that compaction.
+    Ok(if end < next_base && segment.begins_compacted()? { next_base } else { end })
 }
 
 /// The segments whose ends a read of `offsets` has reached, each with the base offset of the next.

@@ -13,6 +13,7 @@ use super::machine::transactions::{OpenTransaction, Suspects};
 use crate::gauges::LATE_MS;
 use crate::parts::NodeParts;
 use vltava_broker::lifecycle::State;
+use vltava_protocol::advice::Command;
 use vltava_protocol::healer::Kind;
 use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::text::OnOneLine;
@@ -160,7 +161,8 @@ fn check_transactions(
     let place = suspects.step(old, timeout_max_ms, parts.clock.monotonic())?;
 
     let headline = "a transaction is open beyond every timeout";
-    let text = format!("{headline}: see `vltava why lso {place}`");
+    let advice = Command::new("vltava why lso").operand(place);
+    let text = format!("{headline}: see `{advice}`");
     Some(Code::TransactionHangs.problem(text).with_topic(&place.topic, headline))
 }
 

@@ -8,6 +8,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use super::Failure;
+use vltava_config::user_file;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 
@@ -110,13 +111,15 @@ fn credential(
 /// Reads the first line of a file, or of the standard input for `-`. Unlike an argument, that is not shown in the list
 /// of processes.
 fn read_password(path: &str) -> Result<String, Failure> {
-    let text = if path == "-" {
-        std::io::read_to_string(std::io::stdin())
+    let bytes = if path == "-" {
+        user_file::read_up_to(std::io::stdin(), user_file::SETTINGS_BYTES_MAX)
     } else {
-        std::fs::read_to_string(path)
+        user_file::read(path)
     };
-    let text =
-        text.map_err(|error| terse(format!("The password-file {path} cannot be read: {error}")))?;
+    let unread = |why: String| terse(format!("The password-file {path} cannot be read: {why}"));
+    let bytes = bytes.map_err(|error| unread(error.to_string()))?;
+    let text = vltava_protocol::encoding::decode(&bytes)
+        .ok_or_else(|| unread("it is neither UTF-8 nor UTF-16".to_owned()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 

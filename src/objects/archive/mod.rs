@@ -86,7 +86,8 @@ pub enum IndexKind {
 }
 
 impl IndexKind {
-    const ALL: [Self; 5] =
+    /// All kinds, in their order.
+    pub const ALL: [Self; 5] =
         [Self::Offset, Self::Time, Self::Producers, Self::LeaderEpochs, Self::Transactions];
 }
 

@@ -23,6 +23,11 @@ impl Archive {
         Ok(self.manifest(key).await?.chunks.size)
     }
 
+    /// Whether the segment is encrypted, with or without a master key.
+    pub async fn has_data_key(&self, key: &SegmentKey) -> Result<bool, Error> {
+        Ok(self.manifest(key).await?.key.is_some())
+    }
+
     /// The segment's last offset, if the remote segment states it. Those in Kafka's layout do not.
     pub async fn stated_end(&self, key: &SegmentKey) -> Result<Option<Offset>, Error> {
         Ok(self.manifest(key).await?.end_offset)

@@ -14,6 +14,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::rsa::KeyPair;
 use super::{Error, damaged};
+use vltava_config::user_file;
 use vltava_log::encryption::{KeyError, MasterKeys};
 use vltava_protocol::encoding;
 use vltava_protocol::random::entropy;
@@ -84,7 +85,7 @@ fn xor(one: [u8; 32], other: [u8; 32]) -> [u8; 32] {
 /// The bytes of the first section of a PEM file.
 fn read_pem(path: &PathBuf) -> Result<Vec<u8>, String> {
     let name = path.display();
-    let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
+    let bytes = user_file::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     let content = encoding::decode(&bytes).and_then(|text| {
         let body = text.split_once("-----BEGIN ")?.1.split("-----").nth(1)?;
         STANDARD.decode(body.split_whitespace().collect::<String>()).ok()

@@ -103,7 +103,10 @@ impl Archive {
             });
             store.put(&object, new.await?.into()).await
         };
-        self.0.worker.run(task).await.map_err(|error| error.about(&layout.name(key)))
+        let outcome = self.0.worker.run(task).await;
+        // The cached manifest would go on working after its new master key is destroyed.
+        self.forget(key, 0..0);
+        outcome.map_err(|error| error.about(&layout.name(key)))
     }
 }
 

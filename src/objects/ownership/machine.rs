@@ -104,7 +104,8 @@ impl Machine {
 
         let standing = if is_recorded {
             Standing::Successor
-        } else if is_quiet {
+        } else if now - known_since >= patience_ms.saturating_mul(2) {
+            // Another broker's disks may know the claim, and that one has had time to go on.
             Standing::Abandoned(claim.id)
         } else if known_since - unnamed_since >= patience_ms {
             Standing::Rival

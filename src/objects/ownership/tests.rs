@@ -76,6 +76,19 @@ async fn a_broker_with_a_new_disk_is_named_by_the_others_and_can_go_on_alone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_restart_of_all_a_broker_waits_for_the_one_that_knows_the_last_claim() {
+    let memory = Memory::new(Clock::System);
+    let cluster = Cluster::default();
+    let disk = new_disk();
+    assert_eq!(start(&memory, &cluster, &disk).ownership.confirm().await, Ok(()));
+
+    let unaware = start(&memory, &cluster, &new_disk());
+    sleep(Duration::from_millis(600)).await;
+    let _last_writer = start(&memory, &cluster, &disk);
+    assert_eq!(unaware.ownership.confirm().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_disks_own_the_objects_once_they_have_adopted_the_claim() {
     let memory = Memory::new(Clock::System);
     let disk = new_disk();

@@ -195,7 +195,7 @@ impl QuorumActor {
         let history = history.with_fixed(spec.fixed_voters.clone().unwrap_or_default());
         let voters = history.voters();
 
-        // Only controllers have endpoints. They warn of an unsafe edit of the configured voters.
+        // Only controllers have endpoints. They note an edit of the configured voters.
         let is_controller = !spec.endpoints.is_empty();
         let has_other_majorities =
             is_controller && !configured::check_voter_change(&store, state, &history)?;

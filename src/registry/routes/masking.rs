@@ -16,7 +16,7 @@ use super::{Call, Need};
 use crate::content::Version;
 use crate::fault::Fault;
 use crate::masker::MaskedTopic;
-use crate::masks::{Family, Masks, Unusable};
+use crate::masks::{Family, Lookalike, Masks, Unusable};
 use crate::parsing::parse_stored;
 use crate::readings::{Origin, Progress, Side};
 use crate::records::{Key, version_value};
@@ -190,10 +190,13 @@ impl Report {
                 for subject in side.subjects().into_iter().filter(|subject| is_wanted(subject)) {
                     // Each subject gets an empty cache of plans, and starts without a previous
                     // version.
-                    let side = Side { masks: &Masks::default(), ..side };
+                    let alone = Side { masks: &Masks::default(), ..side };
                     report.previous = None;
                     for version in state.versions(&subject) {
-                        report.add(call, scope, side, version)?;
+                        report.add(call, scope, alone, version)?;
+                        if let Some(lookalike) = side.renamed_type(version) {
+                            report.add_renamed_type(call, version, &lookalike);
+                        }
                     }
                 }
             }
@@ -246,12 +249,10 @@ impl Report {
             }
         }
 
-        let label = format!("Version {} of '{}'", version.number, version.subject);
+        let label = label(version);
         self.add_mirror_problems(side, version, &family, &label);
         if family.revelation(side.state, version).is_some() {
-            let remedy = flaws::WAIT_REMEDY;
-            self.problems
-                .insert(format!("{label}: its records are held back. To go on, {remedy}."));
+            self.add_hold(version);
         }
 
         let mut add_flaw = |why: String| {
@@ -289,6 +290,24 @@ impl Report {
         Ok(())
     }
 
+    fn add_hold(&mut self, version: &Version) {
+        let remedy = flaws::WAIT_REMEDY;
+        self.problems
+            .insert(format!("{}: its records are held back. To go on, {remedy}.", label(version)));
+    }
+
+    /// Adds the flaw that `version` looks like the type of the subject `other`, and `why` it may reveal a
+    /// field of that type.
+    fn add_renamed_type(&mut self, call: &Call<'_>, version: &Version, (other, why): &Lookalike) {
+        let why = if call.rights.sees(other) {
+            format!("it looks like '{other}' under a new name, and {why}")
+        } else {
+            "it looks like a masked type under a new name, and lacks its tags".to_owned()
+        };
+        self.flaws.insert((version.subject.to_string(), format!("{}: {why}.", label(version))));
+        self.add_hold(version);
+    }
+
     /// Adds a problem for each source cluster from which mirrored records with the id of `version`
     /// could not be masked. `label` names the version in the text.
     fn add_mirror_problems(
@@ -307,6 +326,10 @@ impl Report {
             }
         }
     }
+}
+
+fn label(version: &Version) -> String {
+    format!("Version {} of '{}'", version.number, version.subject)
 }
 
 /// Returns the flaws of `version`, whose fields are in `listing`. `previous` is the listing of the

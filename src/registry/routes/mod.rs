@@ -73,6 +73,11 @@ pub trait Rights {
         false
     }
 
+    /// Whether any topic is or was mirrored, and so has records with the ids of another registry.
+    fn has_mirrored_topics(&self) -> bool {
+        false
+    }
+
     /// The memory that one schema with its references may take when it is parsed.
     fn weight_max(&self) -> usize {
         usize::MAX

@@ -1,12 +1,14 @@
 //! The routes that answer with one stored schema: by its id, its guid, its version or its metadata.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use super::{Call, Need, version_number};
-use crate::content::Version;
+use crate::content::{Hash, Version};
 use crate::fault::Fault;
+use crate::state::State;
 use crate::{json, misreading, names};
 use vltava_schemas::framing::read_guid;
 
@@ -101,12 +103,41 @@ pub(super) fn text_by_id(call: &Call<'_>, id: &str) -> Result<String, Fault> {
     call.text(find_id(call, id)?)
 }
 
+/// Whether `holders`, which have one guid, refer to different schemas.
+fn are_ambiguous(state: &State, holders: &[Arc<Version>]) -> bool {
+    let mut meanings = holders.iter().map(|holder| referenced_guids(state, holder));
+    let first = meanings.next();
+    meanings.any(|meaning| Some(meaning) != first)
+}
+
+/// The guids of the versions that `version` references, at any depth.
+fn referenced_guids<'a>(state: &'a State, version: &'a Version) -> BTreeSet<Hash> {
+    let mut guids = BTreeSet::new();
+    let mut to_visit = vec![version];
+    while let Some(user) = to_visit.pop() {
+        for reference in &user.content.references {
+            let with_deleted = true;
+            let subject = reference.subject_from(&user.subject);
+            if let Some(used) = state.version(&subject, reference.version, with_deleted)
+                && guids.insert(used.guid)
+            {
+                to_visit.push(used);
+            }
+        }
+    }
+    guids
+}
+
 pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Value, Fault> {
     let holders = read_guid(guid).map_or(&[][..], |guid| call.state.with_guid(&guid));
-    let in_default = holders.iter().filter(|holder| holder.context() == names::DEFAULT);
-    let version = match holder_in_subject(holders, &asked_subject(call)) {
+    let subject = asked_subject(call);
+    let context = names::context_of(&subject);
+    let in_context = holders.iter().find(|holder| holder.context() == context);
+    let version = match holder_in_subject(holders, &subject).or(in_context) {
         Some(version) => first_readable(call, with_equals(version, holders), guid)?,
-        None => first_readable(call, in_default.chain(holders), guid)?,
+        // A guid does not cover the referenced schemas, and those may differ between contexts.
+        None if are_ambiguous(call.state, holders) => return Err(Fault::no_schema(guid)),
+        None => first_readable(call, holders.iter(), guid)?,
     };
     call.show(version, &[]).map(Value::Object)
 }

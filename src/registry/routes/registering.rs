@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
 use super::{Call, Need, deleting, describe_owner, masking, no_tags, version_number};
@@ -17,6 +18,10 @@ use vltava_schemas::Strictness;
 
 /// The highest id to which an import may raise a context's id counter. New schemas need the ids above it.
 pub(super) const IMPORTED_ID_MAX: i32 = 2_000_000_000;
+
+/// The range in which the first id of a cluster with mirrored topics lies, and the distance between its ids.
+const OWN_IDS: std::ops::Range<u32> = 100_000_000..1_000_000_000;
+const OWN_IDS_STEP: i64 = 1_000;
 
 /// The parsed body of a request to register, look up or check a schema.
 struct Sent {
@@ -365,9 +370,27 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
         .with_guid(&draft.content.guid())
         .iter()
         .find(|version| version.context() == context && *version.content == draft.content);
-    let id =
-        same_schema.map(|version| version.id).or_else(|| state.highest_id(context).checked_add(1));
+    let id = same_schema.map(|version| version.id).or_else(|| next_id(call, context));
     id.ok_or_else(|| Fault::not_permitted(format!("The context {context} has used up its ids")))
+}
+
+/// The id for a new schema of `context`, or `None` if all are used up.
+///
+/// Mirrored records have the ids of their source, which this registry may never learn: the link may copy
+/// no schemas, or the source may be lost before the next sync. So a cluster with mirrored topics takes
+/// its ids from a series that depends on its cluster id. That begins far above what a registry counts
+/// up to, and has steps, so that two such clusters differ even after they have copied each other's ids.
+fn next_id(call: &Call<'_>, context: &str) -> Option<i32> {
+    let highest = call.state.highest_id(context);
+    if !call.rights.has_mirrored_topics() {
+        return highest.checked_add(1);
+    }
+
+    let hash = Md5::digest(call.setup.cluster_id);
+    let chosen = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
+    let first = i64::from(OWN_IDS.start + chosen % (OWN_IDS.end - OWN_IDS.start));
+    let used_steps = (i64::from(highest) - first).div_euclid(OWN_IDS_STEP) + 1;
+    i32::try_from(first + used_steps.max(0) * OWN_IDS_STEP).ok()
 }
 
 /// Adds the records that store a new version to `call`. They also erase the subject's earlier,

@@ -33,6 +33,21 @@ fn the_subject_chooses_the_context_of_a_guid() {
 }
 
 #[test]
+fn a_guid_whose_references_differ_between_contexts_needs_its_context() {
+    let mut registry = Registry::default();
+    let mut guid = json!(null);
+    for (context, field) in [(":.eu:", "a"), (":.us:", "b")] {
+        registry.register(&format!("{context}U"), &record("U", &[field]));
+        let body = super::referring("T", "U");
+        guid = registry.register(&format!("{context}T"), &body)["guid"].take();
+    }
+    let line = format!("GET /schemas/guids/{}?referenceFormat=qualified", guid.as_str().unwrap());
+    assert_eq!(registry.code(&line), 40403);
+    let found = registry.ask(&format!("{line}&subject=:.us:"));
+    assert_eq!(found["references"][0]["subject"], ":.us:U");
+}
+
+#[test]
 fn a_record_name_and_its_subject_come_from_one_context() {
     let mut registry = Registry::default();
     registry.register("stock", &record("Stock", &[]));

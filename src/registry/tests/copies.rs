@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use super::{Registry, record, referring};
+use super::{Mirroring, Registry, record, referring};
+use crate::{Request, Setup, answer};
 
 #[test]
 fn copies_keep_their_ids_and_replace_nothing() {
@@ -151,4 +152,29 @@ fn an_id_that_means_another_schema_here_is_found_and_never_served_for_its_subjec
     );
     assert_eq!(here.code("GET /schemas/ids/1?subject=orders-value"), 40403);
     assert!(here.ask("GET /schemas/ids/1?subject=unrelated-value")["schema"].is_string());
+}
+
+#[test]
+fn a_cluster_with_mirrored_topics_gives_out_no_id_of_their_source() {
+    let register = |registry: &mut Registry, cluster_id, name: &str| {
+        let setup = Setup { cluster_id, level: "NONE", bytes_max: usize::MAX, departure: None };
+        let body = record(name, &[]).to_string().into_bytes();
+        let request = Request::new("POST", &format!("/subjects/{name}/versions"), body);
+        let outcome = answer(&registry.state, setup, &Mirroring, &request);
+        outcome.records.into_iter().for_each(|record| registry.append(record));
+        registry.ask(&format!("GET /subjects/{name}/versions/1"))["id"].as_i64().unwrap()
+    };
+    let mut west = Registry::default();
+    let first = register(&mut west, "west", "a");
+    assert!(first >= 100_000_000);
+
+    // The standby has copied that id, and the next ones are lost with their cluster.
+    let mut standby = Registry::default();
+    west.topic.iter().for_each(|record| standby.append(record.clone()));
+    let lost = ["b", "c"].map(|name| register(&mut west, "west", name));
+    assert_eq!(lost, [first + 1_000, first + 2_000]);
+    for cluster in ["east", "north"] {
+        let own = register(&mut standby, cluster, cluster);
+        assert!(own > first && (own - first) % 1_000 != 0, "{own} after {first}");
+    }
 }

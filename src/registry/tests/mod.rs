@@ -20,6 +20,23 @@ use crate::{Need, Record, Request, Rights, Setup, State, answer};
 /// Grants all rights on the subjects with this prefix. An empty prefix also grants those on the whole registry.
 struct Owns(&'static str);
 
+/// Grants all rights, in a cluster with mirrored topics.
+struct Mirroring;
+
+impl Rights for Mirroring {
+    fn may(&self, _: Need, _: Option<&str>) -> bool {
+        true
+    }
+
+    fn sees(&self, _: &str) -> bool {
+        true
+    }
+
+    fn has_mirrored_topics(&self) -> bool {
+        true
+    }
+}
+
 impl Rights for Owns {
     fn may(&self, _: Need, subject: Option<&str>) -> bool {
         subject.unwrap_or_default().starts_with(self.0)

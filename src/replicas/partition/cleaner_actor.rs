@@ -71,8 +71,12 @@ impl CleanerSpec {
     /// Whether a single segment of the replica may be replaced now. A segment with records in an
     /// object store must stay as it is.
     pub(super) fn may_rewrite(&self, replica: &Replica) -> bool {
+        !replica.is_tiered() && self.may_replace_file(replica)
+    }
+
+    /// Whether a segment of the replica may be replaced now by one with the same batches.
+    pub(super) fn may_replace_file(&self, replica: &Replica) -> bool {
         !replica.is_offline()
-            && !replica.is_tiered()
             && !replica.is_diskless()
             && !replica.is_under_repair()
             && !replica.device().is_stuck()

@@ -187,7 +187,14 @@ impl Replica {
         // One segment at a time, because a long call would make the disk seem stuck.
         for pair in self.shared_view().segments().windows(2) {
             let offsets = pair[0].base_offset()..pair[1].base_offset();
-            if self.hole().is_some() || self.check_holes(offsets, false).await.is_err() {
+            if self.hole().is_some() {
+                break;
+            }
+            if let Err(error) = self.check_holes(offsets, false).await
+                && error != WAIT
+            {
+                tracing::warn!(partition = %self.name, segment = pair[0].base_offset(), %error,
+                    "cannot check that no records are missing after this segment");
                 break;
             }
         }

@@ -101,6 +101,8 @@ pub struct PartitionTable {
     log_failures: AtomicU64,
     /// The replicas whose compaction has kept old tombstones or markers for another replica.
     held: Mutex<BTreeSet<TopicIdPartition>>,
+    /// The partitions whose records from before their master key cannot be encrypted, each with the reason.
+    pub unencrypted: Mutex<BTreeMap<String, String>>,
     /// The leaders with a new proposal for the controller.
     proposing: Mutex<BTreeSet<TopicIdPartition>>,
     has_proposals: Notify,

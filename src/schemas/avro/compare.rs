@@ -10,6 +10,10 @@ use crate::{ADVICE, Incompatibility, READER, WRITER};
 
 pub(super) fn compare(reader: &AvroSchema, writer: &AvroSchema) -> Vec<Incompatibility> {
     let rules = Rules { readers: &reader.types, writers: &writer.types };
+    let explain = |finding: Finding| {
+        let field = field_at(reader, &finding.path);
+        explain(finding, field)
+    };
     Comparison::run(reader.root, writer.root, |pair, run| rules.judge(pair, run), explain)
 }
 
@@ -155,15 +159,27 @@ fn can_read(reader: Primitive, writer: Primitive) -> bool {
 /// The name of a type's logical type, if it has a valid one.
 fn logical_name(avro_type: &Type) -> Option<&str> {
     avro_type.logical?;
-    let (_, name) = avro_type.properties.iter().find(|(key, _)| key == "logicalType")?;
-    name.as_str()
+    property(avro_type, "logicalType")
+}
+
+/// The kind and the unit of a time as Debezium names them, in the place of a logical type.
+fn debezium_time(avro_type: &Type) -> Option<&str> {
+    property(avro_type, "connect.name").filter(|name| name.starts_with("io.debezium.time."))
+}
+
+fn property<'a>(avro_type: &'a Type, name: &str) -> Option<&'a str> {
+    let (_, value) = avro_type.properties.iter().find(|(key, _)| key == name)?;
+    value.as_str()
 }
 
 /// What the values of a type stand for, in a message.
 fn meaning(avro_type: &Type) -> String {
     match avro_type.logical {
         Some(Logical::Decimal { precision, scale }) => format!("decimal({precision},{scale})"),
-        _ => logical_name(avro_type).unwrap_or("no logical type").to_owned(),
+        _ => logical_name(avro_type)
+            .or_else(|| debezium_time(avro_type))
+            .unwrap_or("no logical type")
+            .to_owned(),
     }
 }
 
@@ -181,7 +197,9 @@ fn keeps_meaning(reader: &Type, writer: &Type) -> bool {
         // A time or a UUID stays the same number or text without its logical type. The bytes of a
         // decimal mean nothing without it.
         (Some(name), None) | (None, Some(name)) => !matches!(name, "decimal" | "big-decimal"),
-        (None, None) => true,
+        (None, None) => debezium_time(reader)
+            .zip(debezium_time(writer))
+            .is_none_or(|(read, written)| read == written),
     }
 }
 
@@ -233,11 +251,50 @@ fn check_symbols(reader: &Enum, writer: &Enum, run: &mut Comparison) {
     }
 }
 
+/// The name of the field of `reader` in whose type `path` ends, after those of the fields around it.
+/// None if the path leads through no field, or through a union that has several records.
+fn field_at(reader: &AvroSchema, path: &str) -> Option<String> {
+    let mut id = reader.root;
+    let mut names = Vec::new();
+    let mut segments = path.split('/');
+    while let Some(segment) = segments.next() {
+        // A path does not say which branch of the reader's union it takes.
+        let branches = match &reader.types[id].kind {
+            Kind::Union(branches) => branches.as_slice(),
+            _ => std::slice::from_ref(&id),
+        };
+        let kinds = Vec::from_iter(
+            branches.iter().map(|branch| &reader.types[*branch].kind).filter(|kind| {
+                matches!(
+                    (segment, kind),
+                    ("fields", Kind::Record(_))
+                        | ("items", Kind::Array(_))
+                        | ("values", Kind::Map(_))
+                )
+            }),
+        );
+        match kinds[..] {
+            [] => {}
+            [Kind::Array(inner) | Kind::Map(inner)] => id = *inner,
+            [Kind::Record(record)] => {
+                let field = record.fields.get(segments.next()?.parse::<usize>().ok()?)?;
+                if segments.next() == Some("type") {
+                    names.push(field.name.as_str());
+                    id = field.id;
+                }
+            }
+            _ => return None,
+        }
+    }
+    (!names.is_empty()).then(|| short(&names.join(".")).to_string())
+}
+
 /// Words a finding in the shape of Confluent's messages. Each kind has two pieces of advice: the
 /// first applies if the new schema is the reader, the second if it is the writer. `READER`,
 /// `WRITER` and `ADVICE` are placeholders, which `Incompatibility::message` fills in once it is
 /// known which schema is the new one.
-fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
+fn explain(Finding { kind, path, detail }: Finding, field: Option<String>) -> Incompatibility {
+    let place = field.map(|name| format!(", in the field '{name}'")).unwrap_or_default();
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let (problem, advice) = match kind {
         "READER_FIELD_MISSING_DEFAULT_VALUE" => (
@@ -300,7 +357,7 @@ fn explain(Finding { kind, path, detail }: Finding) -> Incompatibility {
     };
 
     let template = format!(
-        "{{errorType:'{kind}', description:'{problem} (path '{path}'). {ADVICE}', additionalInfo:'{detail}'}}"
+        "{{errorType:'{kind}', description:'{problem}{place} (path '{path}'). {ADVICE}', additionalInfo:'{detail}'}}"
     );
     Incompatibility::new(kind, path, template).with_advice(advice)
 }

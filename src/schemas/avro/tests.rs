@@ -193,6 +193,18 @@ fn each_rule_of_resolution_names_its_place() {
 }
 
 #[test]
+fn a_message_names_the_field_whose_type_differs() {
+    let with = |inner: &str| {
+        let to = format!(
+            r#"{{"type":"record","name":"To","fields":[{{"name":"zip","type":"{inner}"}}]}}"#
+        );
+        parse(&record(&format!(r#"{{"name":"to","type":{{"type":"array","items":{to}}}}}"#)))
+    };
+    let found = with("string").incompatibilities(&with("int"), Policy::Strict);
+    assert!(found[0].message(Reader::New).contains("in the field 'to.zip' (path"));
+}
+
+#[test]
 fn a_message_advises_a_change_of_the_new_schema() {
     let found = parse(&record(r#"{"name":"a","type":"int"}"#))
         .incompatibilities(&parse(&record("")), Policy::Strict);
@@ -265,6 +277,8 @@ fn a_logical_type_must_keep_the_meaning_of_stored_values() {
     };
     let millis = || logical("long", "timestamp-millis");
     let micros = || logical("long", "timestamp-micros");
+    let debezium =
+        |name| json!({"type": "long", "connect.name": format!("io.debezium.time.{name}")});
     for (reader, writer, is_compatible) in [
         (decimal(9, 3), decimal(9, 2), false),
         (decimal(8, 2), decimal(9, 2), false),
@@ -273,6 +287,8 @@ fn a_logical_type_must_keep_the_meaning_of_stored_values() {
         (logical("bytes", "big-decimal"), decimal(9, 2), false),
         (fixed(3), fixed(2), false),
         (micros(), millis(), false),
+        (debezium("MicroTimestamp"), debezium("Timestamp"), false),
+        (debezium("Timestamp"), debezium("Timestamp"), true),
         (json!(["null", micros(), "double"]), json!(["null", millis()]), false),
         (logical("long", "local-timestamp-millis"), millis(), false),
         (logical("long", "time-micros"), logical("int", "time-millis"), false),

@@ -1,7 +1,7 @@
 //! Reports which fields masking hides from a reader and which it shows, so that a person can check
 //! the tags of a subject.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::lineage::{Place, is_named};
 use super::paths::Paths;
@@ -13,6 +13,9 @@ use crate::SchemaError;
 pub struct Listing {
     /// The fields that have a tag in some version.
     pub tagged: BTreeSet<String>,
+    /// What a tagged field of Avro or Protobuf keeps when it is renamed: its names with the aliases, and
+    /// its number in its message.
+    pub identities: BTreeMap<String, BTreeSet<String>>,
     /// The fields whose bytes may be those of a tagged field of another message.
     pub ambiguous: BTreeSet<String>,
     /// The fields that are shown.
@@ -51,7 +54,13 @@ impl Tagging {
                 listing.clear.insert(full_name(&place));
             }
         }
-        listing.tagged.extend(hidden_fields.iter().map(|(place, ..)| full_name(place)));
+        for (place, record, field) in &hidden_fields {
+            let number = record.names.first().zip(field.number);
+            let number = number.map(|(message, number)| format!("{message}#{number}"));
+            let identities = field.names.iter().cloned().chain(number).collect();
+            listing.identities.insert(full_name(place), identities);
+            listing.tagged.insert(full_name(place));
+        }
 
         // A JSON object may allow properties of any name. To see whether a path hides one of those,
         // the names that occur in the paths are tried.

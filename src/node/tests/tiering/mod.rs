@@ -1,5 +1,6 @@
 //! A node with tiered storage, in simulated time: its uploads, its deletions, and its reports of failures.
 
+mod encrypting;
 mod safety;
 mod searches;
 

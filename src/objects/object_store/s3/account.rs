@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use vltava_config::user_file;
 use vltava_protocol::encoding;
 
 /// Looks up a variable of the environment.
@@ -71,7 +72,7 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
         let path =
             variable(file_variable).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)));
         let Some(path) = path else { continue };
-        match std::fs::read(&path).map(|bytes| encoding::decode(&bytes)) {
+        match user_file::read(&path).map(|bytes| encoding::decode(&bytes)) {
             Ok(Some(text)) => add_section(&mut profile, &text, name),
             Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -13,6 +13,7 @@ use super::web_identity::Role;
 use crate::object_store::tokens::{Cache, Issued, Issuer, Named};
 use crate::object_store::{Error, run_blocking};
 use vltava_config::parse_properties;
+use vltava_config::user_file;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
@@ -218,7 +219,7 @@ fn keys_from_profile(account: &Account) -> Option<Keys> {
 
 fn keys_from_file(path: &Path) -> Result<Keys, String> {
     let name = path.display();
-    let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
+    let bytes = user_file::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
     // The parser's error is not shown: it might quote a line with a secret.
     let properties =
         parse_properties(&bytes).map_err(|_| format!("{name} is not a properties file"))?;

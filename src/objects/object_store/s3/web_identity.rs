@@ -9,6 +9,7 @@ use super::{Keys, xml};
 use crate::object_store::Error;
 use crate::object_store::http::query;
 use crate::object_store::tokens::{Asked, Issued, Issuer, Setback};
+use vltava_config::user_file;
 use vltava_network::dependency::Fingerprint;
 use vltava_network::http::{Endpoint, Message, Url};
 use vltava_protocol::encoding;
@@ -35,7 +36,7 @@ impl Role {
             .setting(&["AWS_ROLE_ARN"], "role_arn")
             .ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
         let bytes =
-            std::fs::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
+            user_file::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
         let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is not a text file"))?;
         let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
 

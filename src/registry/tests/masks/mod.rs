@@ -2,6 +2,7 @@
 
 mod details;
 mod readings;
+mod tag_names;
 
 use serde_json::{Value, json};
 

@@ -4,8 +4,13 @@ use super::*;
 use crate::{Origin, Progress};
 
 fn person(fields: &[&str]) -> Value {
+    named("P", fields)
+}
+
+/// A record of strings. Those with `!` are tagged.
+fn named(name: &str, fields: &[&str]) -> Value {
     let field = |name: &&str| name.strip_suffix('!').map_or(text(name), |it| tagged(text(it)));
-    avro(record("P", &fields.iter().map(field).collect::<Vec<_>>()))
+    avro(record(name, &fields.iter().map(field).collect::<Vec<_>>()))
 }
 
 #[test]
@@ -224,6 +229,50 @@ fn an_imported_version_that_may_reveal_a_field_holds_the_reader_back() {
         mirror.registry.send(&request.unwrap().unwrap());
     }
     assert_eq!(all(&mirror), [Changed, Same, Same]);
+}
+
+/// Whether readers wait at the records of `second`, which is registered after `first`.
+fn is_held(rig: &mut Rig, first: (&str, Value), second: (&str, Value)) -> bool {
+    rig.registry.register(first.0, &first.1);
+    let id = rig.registry.register(second.0, &second.1)["id"].as_u64().unwrap() as u8;
+    let data = framed(id, b"\x00");
+    rig.with(|masker| masker.value(None, &data, &mut Vec::new())) == Masked::Withheld
+}
+
+#[test]
+fn another_tagged_field_does_not_excuse_a_renaming() {
+    let message = |fields: &str| proto(&format!("syntax = \"proto3\"; message P {{ {fields} }}"));
+    let aliased = and(text("number"), "aliases", json!(["ssn"]));
+    for (first, second, expected) in [
+        (person(&["ssn!"]), person(&["number", "phone!"]), true),
+        (person(&["ssn!"]), person(&["number!"]), false),
+        (person(&["ssn!"]), avro(record("P", &[aliased, text("note")])), false),
+        (message("string ssn = 1 PII;"), message("string n = 2; string p = 3 PII;"), true),
+        (message("string ssn = 1 PII;"), message("string n = 1; string note = 2;"), false),
+    ] {
+        let found = is_held(&mut Rig::new(), ("t-value", first), ("t-value", second.clone()));
+        assert_eq!(found, expected, "{second}");
+    }
+}
+
+#[test]
+fn a_renamed_type_with_its_own_subject_needs_the_tags_of_the_old_one() {
+    for (name, fields, expected) in [
+        ("v2.User", &["id", "city", "number", "note"][..], true),
+        ("Customer", &["id", "city", "number"][..], true),
+        ("Customer", &["id", "city", "ssn", "note"][..], true),
+        ("Customer", &["id", "city", "number!"][..], false),
+        ("v2.User", &["id", "city", "ssn", "note"][..], false),
+        ("Order", &["id", "item", "amount"][..], false),
+    ] {
+        let mut rig = Rig { strategy: Strategy::Record, ..Rig::new() };
+        let user = named("User", &["id", "city", "ssn!"]);
+        let second = named(name, fields);
+        assert_eq!(is_held(&mut rig, ("User", user), (name, second.clone())), expected, "{second}");
+
+        let id = rig.add(name, &second);
+        assert_ne!(outcome(&rig, id, None), Masked::Withheld, "it is accepted");
+    }
 }
 
 #[test]

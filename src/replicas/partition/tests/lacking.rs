@@ -3,12 +3,20 @@
 use super::super::damage::RepairMethod;
 use super::super::home::unknown_directory;
 use super::*;
+use vltava_log::files::{Durability, replace};
 use vltava_protocol::types::NodeId;
 
 const WAIT: Result<(), ErrorCode> = Err(ErrorCode::ReplicaNotAvailable);
 
 /// A replica of node 1 that had four segments of three records, until the one at `base` was removed.
 fn without_segment(base: Offset) -> (Fixture, Box<Log>) {
+    four_segments_after(|files| {
+        files.remove(Path::new(&format!("/one/t-0/{base:020}.log"))).unwrap();
+    })
+}
+
+/// A replica of node 1 with four segments of three records, whose files were changed while it was closed.
+fn four_segments_after(change: impl FnOnce(&MemoryFiles)) -> (Fixture, Box<Log>) {
     let files = MemoryFiles::new();
     let (fixture, mut log) = Fixture::with_records(files.clone(), 3);
     for from in [3, 6, 9] {
@@ -17,7 +25,7 @@ fn without_segment(base: Offset) -> (Fixture, Box<Log>) {
     }
     log.close(NOW).unwrap();
     fixture.logs.closed(0, &fixture.replica.name, log.offsets());
-    files.remove(Path::new(&format!("/one/t-0/{base:020}.log"))).unwrap();
+    change(&files);
     let log = fixture.open();
     (fixture, log)
 }
@@ -125,6 +133,21 @@ async fn no_reader_passes_a_hole_until_all_other_replicas_yield() {
     assert_eq!(replica.take_damage(), Ok(None), "the leader may have a hole elsewhere");
     place(&fixture, 2, &[2, 3], &[1]);
     assert_eq!(replica.take_damage(), Ok(Some(RepairMethod::Recopy(0))));
+}
+
+#[tokio::test]
+async fn a_gap_after_a_segment_that_was_compacted_elsewhere_is_no_hole() {
+    let (fixture, _log) = four_segments_after(|files| {
+        files.remove(Path::new("/one/t-0/00000000000000000003.log")).unwrap();
+        let first = Path::new("/one/t-0/00000000000000000000.log");
+        let mut batches = files.read(first).unwrap().to_vec();
+        let size = batches.len() / 3;
+        batches.drain(size..2 * size);
+        replace(files, first, &batches, Durability::All).unwrap();
+    });
+    place(&fixture, 1, &[1, 2, 3], &[]);
+    assert_eq!(fixture.replica.check_holes(0..12, false).await, Ok(()));
+    assert!(!fixture.replica.lacks_records());
 }
 
 #[tokio::test]
