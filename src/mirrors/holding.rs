@@ -1,9 +1,9 @@
 //! Holds the mirror of a topic back while its records would be exposed or misread in this cluster.
 //!
 //! A mirror copies a topic of another cluster, the *source*. `starting` refuses such a topic, but
-//! the source may get a key, a mask or a schema later. So each broker compares the topics that it
-//! leads before it fetches them, and again at each interval of the link's sync. A hold removes no
-//! record, and ends by itself when its cause is gone.
+//! the source may get a key, a mask, an ACL or a schema later. So each broker compares the topics
+//! that it leads before it fetches them, and again at each interval of the link's sync. A hold
+//! removes no record, and ends by itself when its cause is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use crate::exposure::{self, Occasion};
 use crate::fetching::Job;
 use crate::leading::{Halt, LedPartition};
 use crate::link_sync::schemas::{Names, Reading};
@@ -74,6 +75,10 @@ pub(super) struct Holds {
     compared: BTreeSet<TopicId>,
     /// The source's encryption key and masked tags, by the topic's name there.
     protections: BTreeMap<String, BTreeMap<String, String>>,
+    /// Why a topic would be open to more users here than at the source, by its name here.
+    exposed: BTreeMap<String, String>,
+    /// Why a topic would arrive without its masked fields, by its name here.
+    blanked: BTreeMap<String, String>,
     schemas: Reading,
     misread: Misread,
     /// When all topics are compared again.
@@ -86,6 +91,8 @@ impl Holds {
             copies_tags,
             compared: BTreeSet::new(),
             protections: BTreeMap::new(),
+            exposed: BTreeMap::new(),
+            blanked: BTreeMap::new(),
             schemas: Reading::default(),
             misread: Misread::default(),
             due_at: Instant::now(),
@@ -107,27 +114,56 @@ impl Holds {
             let led_names: BTreeSet<_> = partitions.iter().map(LedPartition::source_name).collect();
             self.protections.retain(|name, _| led_names.contains(name.as_str()));
         }
-        let mut names = Vec::new();
+        // The names at the source, by those here.
+        let mut names = BTreeMap::new();
         for led in partitions {
             if self.compared.insert(led.replica.id.topic_id) {
-                names.push(led.source_name().to_owned());
+                names.insert(led.replica.name.topic.to_string(), led.source_name().to_owned());
             }
         }
 
-        let comparing = async {
-            if let Ok(values) = topic_values(source, &names, &[ENCRYPTION_KEY, MASKED_TAGS]).await {
-                self.protections.extend(values);
-            }
-            if let Ok(misread) = self.schemas.misread(context, link, source, Names::new()).await {
-                self.misread = misread;
-            }
-        };
         if !names.is_empty() {
+            let comparing = async {
+                let keys = [ENCRYPTION_KEY, MASKED_TAGS];
+                if let Ok(values) = topic_values(source, names.values(), &keys).await {
+                    self.protections.extend(values);
+                }
+                if let Ok(misread) = self.schemas.misread(context, link, source, Names::new()).await
+                {
+                    self.misread = misread;
+                }
+                self.compare_access(context, link, source, &names).await;
+            };
             let _ = timeout(COMPARISON_MAX, Box::pin(comparing)).await;
         }
         if is_due {
             let interval_ms = link.number(SYNC_MS).min(INTERVAL_MS_MAX);
             self.due_at = Instant::now() + Duration::from_millis(interval_ms.unsigned_abs());
+        }
+    }
+
+    /// Finds those of the topics `names` that the source's ACLs would protect better than the ones here,
+    /// and those whose masked fields it hides from the link.
+    async fn compare_access(
+        &mut self,
+        context: &Context,
+        link: &Link,
+        source: &mut Cluster,
+        names: &BTreeMap<String, String>,
+    ) {
+        if let Ok(exposed) = exposure::find(context, link, source, names, Occasion::Running).await {
+            self.exposed.retain(|name, _| !names.contains_key(name));
+            self.exposed.extend(exposed);
+        }
+
+        for (name, source_name) in names {
+            let tags = self.protections.get(source_name).and_then(|values| values.get(MASKED_TAGS));
+            let tags = tags.map_or("", String::as_str);
+            match exposure::why_blank(link, source, source_name, tags).await {
+                Ok(Some(why)) => self.blanked.insert(name.clone(), why),
+                Ok(None) => self.blanked.remove(name),
+                Err(_) => return,
+            };
         }
     }
 
@@ -150,6 +186,10 @@ impl Holds {
                 "The source masks fields that would not be masked here. The mirror goes on when the sync has copied \
                  {MASKED_TAGS}, which needs an authorizer, or if mirror.topic.properties.exclude names that setting."
             )));
+        }
+
+        if let Some(why) = self.exposed.get(topic).or_else(|| self.blanked.get(topic)) {
+            return Err(Halt::Problem(why.clone()));
         }
 
         match self.misread.subject_of(topic) {

@@ -16,7 +16,7 @@
 //! 2. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
 //!    `fetching` task for each broker of the source. `copying` has the leader epoch raised above the source's, and
 //!    `leading` reports to the controller. `comparing`, `starts` and `tombstones` fail a log whose source lost records.
-//!    `holding` keeps records back that would lose their encryption or masks here, or be decoded wrongly.
+//!    `holding` keeps records back that would lose their encryption, masks or ACLs (`exposure`), or be decoded wrongly.
 //! 3. The partition's actor checks the CRC, and appends the batch with its offsets and epoch, under this cluster's key
 //!    if the topic is encrypted. From there it is replicated like any other. `masked` notes that it lacks fields.
 //! 4. For a graceful stop, each partition reports its end when it has caught up, has no open transaction and has
@@ -48,6 +48,7 @@ mod comparing;
 mod copying;
 mod cutting;
 mod dispatching;
+mod exposure;
 mod fetching;
 mod following;
 mod holding;

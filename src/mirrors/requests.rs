@@ -359,6 +359,12 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
             let unknown = format!("There is no cluster mirror '{name}'.");
             let link = mirrors::link(&image, name)
                 .ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+            // This entry takes requests to the source, so it is given only to those who name it.
+            let key = "unfenceable";
+            if resource.configuration_keys.iter().flatten().any(|wanted| wanted == key) {
+                let asking = switching::failover::unfenceable(context, &image, &link);
+                return Ok(vec![(key.to_owned(), Some(Box::pin(asking).await?.join(",")))]);
+            }
             Ok(link_sync::entries(context, &link))
         }
         _ => Err(invalid("This resource type cannot be described.")),

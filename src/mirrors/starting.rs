@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::exposure::{self, Occasion};
 use crate::holding::why_misread;
 use crate::link_sync::schemas::{self, Lacking, Reading};
 use crate::source::{Opened, Plan, refused, source_error};
 use crate::topic_settings::{self, Answer, Extent, Rules, Theirs, storage_kind};
-use vltava_client::admin::acls;
 use vltava_client::admin::settings::{BROKER, Scope, describe_request};
 use vltava_client::mirrors::questions;
 use vltava_client::{ClientError, Cluster, identity};
@@ -21,13 +21,13 @@ use vltava_metadata::masks::{self, MASKED_TAGS};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{Image, mirrors};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::error::{ApiError, ErrorCode};
+use vltava_protocol::error::ApiError;
 use vltava_protocol::mirrors::link::{
-    ACCEPT_CONFLICTS, ACCEPT_MASKED, ACCEPT_OPEN, Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED,
+    ACCEPT_CONFLICTS, Link, PREFIX, REMOTE_TOPICS, SCHEMAS, TIERED,
 };
 use vltava_protocol::mirrors::questions::{BucketQuestion, fingerprint};
 use vltava_protocol::mirrors::state::{Described, Mirror, Phase};
-use vltava_protocol::types::{is_topic_of_nodes, list_items};
+use vltava_protocol::types::is_topic_of_nodes;
 use vltava_registry::Misread;
 use vltava_requests::api::context::Context;
 
@@ -79,14 +79,18 @@ pub(super) async fn plan_all(
 
     let may_share_bucket = may_share_bucket(context, &mut opened.source, &source_settings).await;
 
-    let is_exposed = Box::pin(would_expose(context, &mut opened)).await;
+    // If the source gives no answer, `holding` asks again before the first fetch.
+    let finding =
+        exposure::find(context, &opened.link, &mut opened.source, &opened.names, Occasion::Start);
+    let mut exposed = Box::pin(finding).await.unwrap_or_default();
 
     let mut plans = Vec::new();
     for &(name, _) in names {
         let planned = opened.plan(context, image, name).await;
         let source_name = opened.names.get(name).cloned().unwrap_or_default();
         let settings = source_settings.topics.get(&source_name);
-        let access = Box::pin(check_access(&mut opened, &source_name, settings, is_exposed)).await;
+        let exposure = exposed.remove(name);
+        let access = Box::pin(check_access(&mut opened, &source_name, settings, exposure)).await;
         plans.push(planned.and_then(|mut plan| {
             // The source's own mirror state of the topic, if it has itself copied it from another cluster.
             let upstream = source_mirrors.get(&source_name);
@@ -132,12 +136,8 @@ pub(super) async fn plan_all(
 
             // The new topic gets the source's id, unless the id may have been in use here, or it
             // names objects in a bucket that both clusters may share.
-            let is_from_here = plan.mirror.source_cluster == context.cluster_id
-                || upstream
-                    .is_some_and(|upstream| upstream.mirror.source_cluster == context.cluster_id);
-            let is_renamed = plan.mirror.source_name.is_some();
             let uses_bucket = may_share_bucket && storage_kind(&theirs).is_some();
-            plan.keeps_id = !is_from_here && !is_renamed && !uses_bucket;
+            plan.keeps_id = !uses_bucket && is_id_unused(context, &plan.mirror, upstream);
             // The generation counts the starts of mirrors, and goes on from that of the source.
             plan.mirror.generation =
                 upstream.map_or(0, |upstream| upstream.mirror.generation.saturating_add(1));
@@ -147,47 +147,30 @@ pub(super) async fn plan_all(
     Ok(plans)
 }
 
-/// Whether the source has an authorizer and this cluster has none, and the link does not accept that.
-async fn would_expose(context: &Context, opened: &mut Opened) -> bool {
-    if context.config.load().has_authorizer() || opened.link.is_on(ACCEPT_OPEN) {
-        return false;
-    }
-    match acls::all(&mut opened.source).await {
-        Ok(Some(_)) => true,
-        Ok(None) => matches!(acls::has_policy(&mut opened.source).await, Ok(true)),
-        Err(error) => error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
-    }
+/// Whether the id of the source's topic cannot have been in use here, nor come into use by another copy.
+/// `upstream` is the source's own mirror state of the topic.
+fn is_id_unused(context: &Context, mirror: &Mirror, upstream: Option<&Described>) -> bool {
+    let is_from_here = mirror.source_cluster == context.cluster_id
+        || upstream.is_some_and(|upstream| upstream.mirror.source_cluster == context.cluster_id);
+    let is_renamed = mirror.source_name.is_some();
+    !is_from_here && !is_renamed
 }
 
-/// Refuses the source's topic `name` if every client could read it here (`is_exposed`), or if a standby
-/// would get blanks for its masked fields. `theirs` are its settings.
+/// Refuses the source's topic `name` for the reason `exposure`, or if a standby would get blanks for its
+/// masked fields. `theirs` are its settings.
 async fn check_access(
     opened: &mut Opened,
     name: &str,
     theirs: Option<&Result<Theirs, ClientError>>,
-    is_exposed: bool,
+    exposure: Option<String>,
 ) -> Result<(), ApiError> {
-    if is_exposed {
-        return Err(refused(format!(
-            "An authorizer protects '{name}' at the source, and this cluster has none, so every client could read it. \
-             Set authorizer.class.name here, or {ACCEPT_OPEN}=true on the cluster mirror."
-        )));
+    if let Some(why) = exposure {
+        return Err(refused(why));
     }
-
-    // A copy with a prefix never takes the place of its source.
     let tags = theirs.and_then(|theirs| theirs.as_ref().ok()?.get(MASKED_TAGS));
-    let tags = list_items(tags.map_or("", |setting| setting.value.as_str()));
-    if tags.clone().next().is_none()
-        || opened.link.prefix().is_some()
-        || opened.link.is_on(ACCEPT_MASKED)
-        || acls::may_see_tags(&mut opened.source, name, tags).await.map_err(source_error)?
-    {
-        return Ok(());
-    }
-    Err(refused(format!(
-        "The source masks fields of '{name}' for the link's user, so a failover would lose them. Give that user Read \
-         on /tags/TAG/{name} at the source, or set {ACCEPT_MASKED}=true on the cluster mirror."
-    )))
+    let tags = tags.map_or("", |setting| setting.value.as_str());
+    let why = exposure::why_blank(&opened.link, &mut opened.source, name, tags).await;
+    why.map_err(source_error)?.map_or(Ok(()), |why| Err(refused(why)))
 }
 
 /// Refuses a masked topic whose schemas the source has itself failed to copy from another cluster. Only

@@ -17,7 +17,7 @@ use vltava_protocol::types::{NONE, OFFSETS_TOPIC, TopicPartition, host_port};
 use vltava_protocol::wire::codec::UnknownTags;
 use vltava_protocol::wire::messages::describe_groups::DescribeGroupsRequest;
 use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
-use vltava_protocol::wire::messages::list_groups::ListGroupsRequest;
+use vltava_protocol::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use vltava_protocol::wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
 };
@@ -79,6 +79,22 @@ pub(super) async fn list(
     filter: &Filter,
     listed: &mut Listed,
 ) -> Result<(), ClientError> {
+    list_where(cluster, &|group| filter.matches(&group.group_id), listed).await
+}
+
+/// The names of the cluster's groups that have members.
+pub(super) async fn with_members(cluster: &mut Cluster) -> Result<BTreeSet<String>, ClientError> {
+    let mut listed = Listed::new();
+    list_where(cluster, &|group| group.group_state != "Empty", &mut listed).await?;
+    Ok(listed.into_values().flatten().collect())
+}
+
+/// Like [`list`], for the groups that `is_wanted` picks.
+pub(super) async fn list_where(
+    cluster: &mut Cluster,
+    is_wanted: &dyn Fn(&ListedGroup) -> bool,
+    listed: &mut Listed,
+) -> Result<(), ClientError> {
     let metadata = cluster.metadata(Some(&[OFFSETS_TOPIC.to_owned()]), false).await?;
     let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     // No broker lists the groups of a partition that has no leader.
@@ -87,7 +103,7 @@ pub(super) async fn list(
     let mut outcome = ClientError::check(code.code(), None);
 
     for broker in &metadata.brokers {
-        outcome = outcome.and(list_at(cluster, broker.node_id, filter, listed).await);
+        outcome = outcome.and(list_at(cluster, broker.node_id, is_wanted, listed).await);
     }
     outcome
 }
@@ -110,11 +126,11 @@ pub(super) async fn may_hide_groups(cluster: &mut Cluster) -> Result<bool, Clien
 async fn list_at(
     cluster: &mut Cluster,
     node: i32,
-    filter: &Filter,
+    is_wanted: &dyn Fn(&ListedGroup) -> bool,
     listed: &mut Listed,
 ) -> Result<(), ClientError> {
     let response = cluster.node(node).await?.ask(&ListGroupsRequest::default()).await?;
-    for group in response.groups.into_iter().filter(|group| filter.matches(&group.group_id)) {
+    for group in response.groups.into_iter().filter(is_wanted) {
         let kind = if group.protocol_type == "share" { Kind::Share } else { Kind::Consumer };
         let names = listed.entry(kind).or_default();
         if names.len() >= GROUPS_MAX {

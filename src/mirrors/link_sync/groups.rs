@@ -7,36 +7,40 @@
 //!
 //! Offsets also come back for this cluster's own topics that the source mirrors, since a group may read them there.
 //!
-//! A failback truncates a log and refills it with other records. Earlier committed offsets beyond the truncation point
-//! are then meaningless, so they are first rewound to it. The metadata keeps the truncation point until that is done.
+//! A failback, or a recovery from a loss at the source, truncates a log and refills it with other records. Earlier
+//! committed offsets beyond the truncation point are then meaningless, so they are first rewound to it. The metadata
+//! keeps the truncation point until that is done.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use super::ahead::Seen;
 use super::coordinators::{self, Listed, Offsets, OffsetsByGroup, Wanted, WriteOutcome};
 use super::fence::{Fence, is_current};
-use super::machine::{self, Arrived, Ceiling, Written};
+use super::machine::{self, Arrived, Ceiling, Generation, Written};
+use super::outputs::{self, ByGroup, Limits};
 use super::{
     BATCH, Ended, Mirrored, Round, RoundReason, at_source, handover, in_this_cluster,
     name_at_source,
 };
 use crate::leading;
-use vltava_client::Cluster;
 use vltava_client::offsets::{self, Committed};
+use vltava_client::{ClientError, Cluster};
 use vltava_metadata::topics::TopicImage;
 use vltava_metadata::{Image, mirrors, switches};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::extensions::mirror_resource::REPORT;
 use vltava_protocol::mirrors::link::Link;
 use vltava_protocol::mirrors::resource_with;
-use vltava_protocol::mirrors::state::{Mirror, Phase, Stored};
+use vltava_protocol::mirrors::state::{Mirror, Phase, Stop, Stored};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_requests::api::context::Context;
 use vltava_runtime::faults::is_planted;
 
-const READ_COMMITTED: i8 = 1;
+pub(super) const READ_COMMITTED: i8 = 1;
 
 /// The partitions that need no truncation: all their records from before the mirror's start are the source's too.
-fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
+pub(super) fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
     mirrors::all_stored(image, topic)
         .into_iter()
         .filter(|(_, stored)| stored.keep.is_none())
@@ -44,12 +48,12 @@ fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
         .collect()
 }
 
-/// Whether a failback has left truncation points for the topic in the metadata.
+/// Whether the metadata has truncation points for the topic.
 fn has_truncation_points(image: &Image, topic: &TopicImage) -> bool {
-    mirrors::cut(image, topic.id, 0).is_some()
+    mirrors::cuts_checksum(image, topic.id).is_some()
 }
 
-/// Whether all logs of a failback are truncated, and the groups' offsets are not rewound yet.
+/// Whether the topic has no more logs to truncate, and the groups' offsets are not rewound yet.
 pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
     has_truncation_points(image, topic) && aligned(image, topic).len() == topic.partitions.len()
 }
@@ -74,9 +78,21 @@ pub(super) fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
     topics.iter().map(|mirrored| (&*mirrored.0.name, mirrored)).collect_map()
 }
 
-/// The generation of the partition's mirror; -1 for an unknown topic.
-fn generation(topics: &BTreeMap<&str, &Mirrored>, partition: &TopicPartition) -> i64 {
-    topics.get(partition.topic.as_str()).map_or(-1, |(_, mirror)| mirror.generation)
+/// The generation of the partition's records; -1 for an unknown topic.
+fn generation(
+    image: &Image,
+    topics: &BTreeMap<&str, &Mirrored>,
+    partition: &TopicPartition,
+) -> Generation {
+    let Some((topic, mirror)) = topics.get(partition.topic.as_str()) else { return (-1, None) };
+    (mirror.generation, mirrors::cut(image, topic.id, partition.partition))
+}
+
+/// Whether a truncation point of the topic marks records that were really removed.
+fn has_lost_records(image: &Image, topic: &TopicImage) -> bool {
+    mirrors::all_stored(image, topic).iter().any(|(number, stored)| {
+        stored.aside.is_some() && mirrors::cut(image, topic.id, *number).is_some()
+    })
 }
 
 /// The highest committed offsets that groups may have: the offsets at which logs were truncated or failed over.
@@ -121,7 +137,11 @@ pub(super) async fn rewind(
     // For each partition, the highest offset that a group may have.
     let ceilings = ceilings(&image, topics);
     let topics_by_name = by_name(topics);
-    if !ceilings.is_empty() && !filter.is_empty() {
+    // Removed records also concern the groups that the link does not copy, such as a hub's readers.
+    let concerns_all = topics.iter().any(|(topic, _)| has_lost_records(&image, topic));
+    if !ceilings.is_empty() && concerns_all {
+        coordinators::list_where(here, &|_| true, &mut listed).await.map_err(in_this_cluster)?;
+    } else if !ceilings.is_empty() && !filter.is_empty() {
         coordinators::list(here, &filter, &mut listed).await.map_err(in_this_cluster)?;
     }
 
@@ -133,65 +153,101 @@ pub(super) async fn rewind(
         for chunk in Vec::from_iter(groups).chunks(BATCH) {
             let offsets = coordinators::read(here, chunk, wanted).await.map_err(in_this_cluster)?;
             for (group, ours) in offsets {
-                let mut changes = match &ours {
-                    Ok(ours) => {
-                        rewound_offsets(&group, ours, &ceilings, &topics_by_name, copied_offsets)
+                let failed = |error| format!("'{group}': {}", in_this_cluster(error));
+                // The other groups are still rewound, and the first error is returned at the end.
+                let ours = match ours {
+                    Ok(ours) => ours,
+                    Err(error) => {
+                        outcome = outcome.and(Err(failed(error)));
+                        continue;
                     }
-                    Err(_) => Offsets::new(),
                 };
+                let last_copied = |partition: &TopicPartition| {
+                    let generation = generation(&image, &topics_by_name, partition);
+                    copied_offsets.get(&group, partition, generation)
+                };
+                let mut changes = rewound_offsets(&ours, &ceilings, last_copied);
                 // Drop the changes for topics whose mirror state has changed since the round began.
                 drop_offsets_of_changed_topics(context, fence, &topics_by_name, &mut changes)
                     .await?;
+                if changes.is_empty() {
+                    continue;
+                }
 
-                let result = if changes.is_empty() {
-                    // There is nothing to write, but a failure to read the offsets still counts.
-                    ours.map(|_| WriteOutcome::Done)
-                } else {
-                    coordinators::write(here, kind, &group, &changes, origin).await
-                };
-                // The other groups are still rewound, and the first error is returned at the end.
-                outcome = outcome.and(match result {
-                    Ok(WriteOutcome::Done) => Ok(()),
-                    Ok(WriteOutcome::GroupInUse) => Err(format!(
+                let is_copied = filter.matches(&group);
+                // Consumers that commit leader epochs notice a truncation by themselves (KIP-320).
+                let notices = changes.keys().all(|partition| ours[partition].leader_epoch >= 0);
+                let origin = origin.filter(|_| is_copied);
+                let writing = write_rewinds(here, topics, wanted, &group, &changes, origin);
+                outcome = outcome.and(match writing.await {
+                    Ok(WriteOutcome::GroupInUse) if is_copied || !notices => Err(format!(
                         "'{group}': It would skip records. It is moved back when it has no members \
                          here, so stop its consumers."
                     )),
-                    Err(error) => Err(format!("'{group}': {}", in_this_cluster(error))),
+                    written => written.map(drop).map_err(failed),
                 });
             }
         }
     }
     outcome?;
     if let Some(origin) = origin {
+        for groups in listed.values_mut() {
+            groups.retain(|group| filter.matches(group));
+        }
         handover::mark_as_copies(context, here, fence, topics, &listed, origin).await?;
     }
-
-    let rewound_topics = topics.iter().filter(|mirrored @ (topic, _)| {
-        awaits_rewind(&image, topic) && is_current(context, mirrored)
-    });
-    let reports = rewound_topics.map(|(topic, mirror)| {
-        let generation = [("generation", Some(mirror.generation.to_string()))];
-        resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
-    });
-    leading::send_reports(context, reports.collect()).await;
+    report_rewound(context, &image, topics).await;
     Ok(())
 }
 
-/// The replacements for those of a group's offsets, `ours`, that are beyond their ceiling.
-fn rewound_offsets(
+/// Commits the `rewinds` of `group`, with the mark `origin`. Without one, copies keep their mark, so that
+/// they go on following the source backwards.
+async fn write_rewinds(
+    here: &mut Cluster,
+    topics: &[Mirrored],
+    wanted: Wanted<'_>,
     group: &str,
+    rewinds: &Offsets,
+    mut origin: Option<u32>,
+) -> Result<WriteOutcome, ClientError> {
+    if let (None, Some((_, mirror))) = (origin, topics.first()) {
+        let are_own_topics = false;
+        let except = Some(coordinators::origin(&mirror.source_cluster, are_own_topics));
+        let names = [group.to_owned()];
+        let mut found = coordinators::read(here, &names, Wanted { except, ..wanted }).await?;
+        let local = found.remove(group).transpose()?.unwrap_or_default();
+        if rewinds.keys().all(|partition| !local.contains_key(partition)) {
+            origin = except;
+        }
+    }
+    coordinators::write(here, wanted.kind, group, rewinds, origin).await
+}
+
+/// Tells the controller to forget the truncation points that `topics` have in `image`.
+async fn report_rewound(context: &Context, image: &Image, topics: &[Mirrored]) {
+    let rewound_topics = topics.iter().filter(|mirrored @ (topic, _)| {
+        awaits_rewind(image, topic) && is_current(context, mirrored)
+    });
+    let reports = rewound_topics.map(|(topic, mirror)| {
+        let cuts = mirrors::cuts_checksum(image, topic.id).map(|checksum| checksum.to_string());
+        let entries = [("generation", Some(mirror.generation.to_string())), ("cuts", cuts)];
+        resource_with((REPORT, &topic.id.to_string()), "rewound", entries)
+    });
+    leading::send_reports(context, reports.collect()).await;
+}
+
+/// The replacements for those of a group's offsets, `ours`, that are beyond their ceiling. `last_copied`
+/// gives the offset that the sync has copied since the truncation.
+fn rewound_offsets(
     ours: &Offsets,
     ceilings: &BTreeMap<TopicPartition, Ceiling>,
-    topics: &BTreeMap<&str, &Mirrored>,
-    copied_offsets: &Written,
+    last_copied: impl Fn(&TopicPartition) -> Option<Offset>,
 ) -> Offsets {
     let mut changes = Offsets::new();
     for (partition, committed) in ours {
         let Some(ceiling) = ceilings.get(partition) else { continue };
-        let last_copied = copied_offsets.get(group, partition, generation(topics, partition));
-        if let Some(rewound) =
-            machine::rewound(committed, last_copied == Some(committed.offset), *ceiling)
-        {
+        let is_copy = last_copied(partition) == Some(committed.offset);
+        if let Some(rewound) = machine::rewound(committed, is_copy, *ceiling) {
             changes.insert(partition.clone(), rewound);
         }
     }
@@ -256,10 +312,7 @@ async fn arrived(
                         "The partition's last records are not committed yet.",
                     );
                 }
-                // The stop's abort markers have advanced the last stable offset, so go back to the offset
-                // of the stop, or to the start of the first transaction that it has aborted.
-                let firsts = stop.aborted.iter().map(|(_, first)| *first);
-                end = firsts.fold(end.min(stop.at.offset), Offset::min);
+                end = before_stop(end, stop);
             }
 
             let registration = image.topics.partition(&partition.topic, partition.partition);
@@ -270,8 +323,17 @@ async fn arrived(
     Ok(arrived)
 }
 
+/// The abort markers of a `stop` advance the last stable offset, `end`. So this goes back to the offset
+/// of the stop, or to the start of the first transaction that it has aborted.
+pub(super) fn before_stop(end: Offset, stop: &Stop) -> Offset {
+    let firsts = stop.aborted.iter().map(|(_, first)| *first);
+    firsts.fold(end.min(stop.at.offset), Offset::min)
+}
+
 /// The data that all groups share during one round of the offset sync.
 struct Scope<'a> {
+    /// The metadata from before `arrived` was read.
+    image: Arc<Image>,
     /// The name of each topic here, by that at the source.
     local_names: BTreeMap<String, &'a str>,
     topics: BTreeMap<&'a str, &'a Mirrored>,
@@ -280,6 +342,8 @@ struct Scope<'a> {
     are_own_topics: bool,
     /// The [`coordinators::origin`] that the copied offsets are marked with.
     origin: u32,
+    /// How far the groups may advance, if their offsets wait for records.
+    limits: Option<Limits>,
 }
 
 /// This cluster's own topics that the source mirrors, and the source's id.
@@ -347,6 +411,7 @@ pub(super) async fn copy(
         if topics.is_empty() {
             continue;
         }
+        let image = round.context.image();
         let arrived = arrived(round, topics, are_own_topics).await?;
         // The mark that is stored with each copied offset, and tells where it came from.
         let origin = coordinators::origin(&source_id, are_own_topics);
@@ -354,19 +419,20 @@ pub(super) async fn copy(
             .iter()
             .map(|mirrored @ (topic, _)| (name_at_source(mirrored), &*topic.name))
             .collect_map();
-        let scope = Scope { local_names, topics: by_name(topics), arrived, are_own_topics, origin };
-        let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
-
-        // Offsets that the source has copied from this cluster must not come back. The flag in
-        // their mark is the opposite, because this cluster's own topics are the source's mirrored
-        // ones.
-        let except = Some(coordinators::origin(&round.context.cluster_id, !are_own_topics));
-        for (kind, groups) in listed.clone() {
-            for chunk in Vec::from_iter(groups).chunks(BATCH) {
-                // The last round must not read offsets that an open transaction may still change.
-                let wanted = Wanted { kind, topics: &names, is_stable: is_last_round, except };
-                copy_groups(round, &scope, chunk, wanted, copied_offsets).await?;
-            }
+        let scope = Scope {
+            image,
+            local_names,
+            topics: by_name(topics),
+            arrived,
+            are_own_topics,
+            origin,
+            limits: None,
+        };
+        let seen = Box::pin(copy_pass(round, scope, &listed, copied_offsets)).await?;
+        if !are_own_topics {
+            let is_complete = outcome.is_ok() && round.outcome.problem.is_none();
+            let complete = if is_complete { topics.as_slice() } else { &[] };
+            outcome = outcome.and(Box::pin(seen.settle(round, complete)).await);
         }
     }
 
@@ -378,6 +444,39 @@ pub(super) async fn copy(
         return outcome.and(Err("A topic changed during the final sync round.".to_owned()));
     }
     outcome
+}
+
+/// Syncs the offsets of the `listed` groups in the topics of `scope`.
+async fn copy_pass(
+    round: &mut Round<'_>,
+    mut scope: Scope<'_>,
+    listed: &Listed,
+    copied_offsets: &mut Written,
+) -> Result<Seen, String> {
+    let names: BTreeSet<_> = scope.topics.keys().map(|name| (*name).to_owned()).collect();
+    // Offsets that the source has copied from this cluster must not come back. The flag in their
+    // mark is the opposite, because this cluster's own topics are the source's mirrored ones.
+    let except = Some(coordinators::origin(&round.context.cluster_id, !scope.are_own_topics));
+    // The last round must not read offsets that an open transaction may still change.
+    let is_stable = round.occasion == RoundReason::GracefulStop;
+
+    let mut batches = Vec::new();
+    for (&kind, groups) in listed {
+        let wanted = Wanted { kind, topics: &names, is_stable, except };
+        for chunk in Vec::from_iter(groups.iter().cloned()).chunks(BATCH) {
+            batches.push((wanted, read_at_source(round, &scope, chunk, wanted).await?));
+        }
+    }
+
+    let all: ByGroup = batches.iter().flat_map(|(_, theirs)| theirs.clone()).collect();
+    let inputs = scope.arrived.keys().cloned().collect();
+    scope.limits = outputs::limits(round, usize::from(scope.are_own_topics), all, inputs).await?;
+
+    let mut seen = Seen::default();
+    for (wanted, theirs) in batches {
+        copy_groups(round, &scope, theirs, wanted, copied_offsets, &mut seen).await?;
+    }
+    Ok(seen)
 }
 
 /// Fails if the source may hide groups from the link, unless the operator has chosen the groups.
@@ -397,6 +496,8 @@ async fn check_all_are_listed(round: &mut Round<'_>) -> Ended {
 /// An offset that is only a copy follows the source backwards too, while one that a local consumer
 /// has committed only moves forwards. `known_copies` are those of `ours` that count as copies
 /// although the sync may not remember writing them.
+///
+/// Also returns whether the limits of `scope` hold the group back.
 fn offset_changes(
     scope: &Scope<'_>,
     group: &str,
@@ -404,16 +505,17 @@ fn offset_changes(
     ours: &Offsets,
     known_copies: &BTreeSet<TopicPartition>,
     copied_offsets: &mut Written,
-) -> Offsets {
+) -> (Offsets, bool) {
     let mut changes = Offsets::new();
-    for (partition, their_offset) in theirs {
-        let Some(name) = scope.local_names.get(&partition.topic) else { continue };
-        let partition = TopicPartition::new(*name, partition.partition);
-        let Some(arrived) = scope.arrived.get(&partition) else { continue };
+    let mut is_held = false;
+    for (there, their_offset) in theirs {
+        let Some(name) = scope.local_names.get(&there.topic) else { continue };
+        let partition = TopicPartition::new(*name, there.partition);
+        let Some(mut arrived) = scope.arrived.get(&partition).copied() else { continue };
 
         let our_offset = ours.get(&partition).map(|committed| committed.offset);
-        // The generation counts the mirror's starts. What was copied in an earlier one is ignored.
-        let generation = generation(&scope.topics, &partition);
+        // What was copied in an earlier generation is ignored.
+        let generation = generation(&scope.image, &scope.topics, &partition);
         let last_copied = copied_offsets.get(group, &partition, generation);
         // An offset in one of this cluster's own topics is copied back only once. If the local one
         // differs afterwards, it may have been reset here on purpose.
@@ -421,16 +523,24 @@ fn offset_changes(
             continue;
         }
 
+        if let Some(limits) = &scope.limits {
+            let Some(end) = limits.highest(group, [there, &partition], our_offset) else {
+                continue;
+            };
+            is_held |= end < their_offset.offset.min(arrived.end);
+            arrived.end = arrived.end.min(end);
+        }
+
         let is_remembered = last_copied == our_offset && !scope.are_own_topics;
         let is_copy = is_remembered || known_copies.contains(&partition);
         // The new offset is limited to the records that have arrived here.
-        if let Some(next) = machine::offset_to_commit(their_offset, our_offset, is_copy, *arrived) {
+        if let Some(next) = machine::offset_to_commit(their_offset, our_offset, is_copy, arrived) {
             changes.insert(partition, next);
         } else if our_offset == Some(their_offset.offset) {
             copied_offsets.set(group, &partition, generation, their_offset.offset);
         }
     }
-    changes
+    (changes, is_held)
 }
 
 /// Finds, for each group, those of its offsets here (`ours`) that are only copies of the source's.
@@ -534,14 +644,15 @@ async fn read_at_source(
     Ok(offsets_by_group)
 }
 
-/// Syncs the offsets of the groups `names`: reads them in both clusters, and commits those that
-/// must change here. A group with members here is skipped.
+/// Compares the offsets of groups at the source, `theirs`, with those here, and commits those that
+/// must change. A group with members here is skipped.
 async fn copy_groups(
     round: &mut Round<'_>,
     scope: &Scope<'_>,
-    names: &[String],
+    mut theirs: ByGroup,
     wanted: Wanted<'_>,
     copied_offsets: &mut Written,
+    seen: &mut Seen,
 ) -> Ended {
     let switch =
         switches::arriving(&round.context.image(), &round.link.name).map(|(_, switch)| switch);
@@ -549,7 +660,6 @@ async fn copy_groups(
     let hands_over =
         moves_clients && round.occasion == RoundReason::GracefulStop && !scope.are_own_topics;
 
-    let mut theirs = read_at_source(round, scope, names, wanted).await?;
     // A group without offsets at the source matters only if its copies here must be removed.
     theirs.retain(|_, offsets| hands_over || !offsets.is_empty());
 
@@ -577,8 +687,16 @@ async fn copy_groups(
             hand_over(round, scope, wanted.kind, &group, rewinds).await?;
         }
 
-        let mut changes = offset_changes(scope, &group, &theirs, &ours, &copies, copied_offsets);
+        let (mut changes, is_held) =
+            offset_changes(scope, &group, &theirs, &ours, &copies, copied_offsets);
+        let complaint = scope.limits.as_ref().and_then(|limits| limits.complaint.as_ref());
+        if let Some(why) = complaint.filter(|_| is_held) {
+            round.fail(&group, why);
+        }
         if !scope.are_own_topics {
+            if !hands_over && round.link.prefix().is_none() {
+                seen.note(&group, &scope.topics, [&theirs, &ours, &changes]);
+            }
             // Drop the offsets of topics that have stopped being mirrored since the round began.
             drop_offsets_of_changed_topics(
                 round.context,
@@ -598,12 +716,8 @@ async fn copy_groups(
         match result {
             Ok(WriteOutcome::Done) => {
                 for (partition, committed) in &changes {
-                    copied_offsets.set(
-                        &group,
-                        partition,
-                        generation(&scope.topics, partition),
-                        committed.offset,
-                    );
+                    let generation = generation(&scope.image, &scope.topics, partition);
+                    copied_offsets.set(&group, partition, generation, committed.offset);
                 }
                 round.outcome.copied += 1;
             }

@@ -104,13 +104,17 @@ pub(super) fn rewound(ours: &Committed, is_copy: bool, ceiling: Ceiling) -> Opti
     Some(Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
 }
 
-/// The local offsets that are known to be synced from the source, keyed by a hash of group, partition and mirror
+/// Tells apart the records that a partition's offsets have stood for: the number of the mirror's start,
+/// and the truncation point for which offsets are still to be rewound.
+pub(super) type Generation = (i64, Option<Offset>);
+
+/// The local offsets that are known to be synced from the source, keyed by a hash of group, partition and
 /// generation.
 #[derive(Default)]
 pub(super) struct Written(BTreeMap<u64, Offset>);
 
 impl Written {
-    fn key(group: &str, partition: &TopicPartition, generation: i64) -> u64 {
+    fn key(group: &str, partition: &TopicPartition, generation: Generation) -> u64 {
         let mut hasher = DefaultHasher::new();
         (group, partition, generation).hash(&mut hasher);
         hasher.finish()
@@ -120,7 +124,7 @@ impl Written {
         &self,
         group: &str,
         partition: &TopicPartition,
-        generation: i64,
+        generation: Generation,
     ) -> Option<Offset> {
         self.0.get(&Self::key(group, partition, generation)).copied()
     }
@@ -129,7 +133,7 @@ impl Written {
         &mut self,
         group: &str,
         partition: &TopicPartition,
-        generation: i64,
+        generation: Generation,
         offset: Offset,
     ) {
         if self.0.len() >= WRITTEN_MAX {
@@ -265,8 +269,9 @@ mod tests {
         assert_eq!(rewound(&at(21, 4), true, ceiling), Some(at(20, NONE)));
         let mut written = Written::default();
         let place = TopicPartition::new("t", 0);
-        written.set("g", &place, 1, 11);
-        assert_eq!((written.get("g", &place, 1), written.get("g", &place, 2)), (Some(11), None));
+        written.set("g", &place, (1, None), 11);
+        let found = [(1, None), (2, None), (1, Some(10))].map(|it| written.get("g", &place, it));
+        assert_eq!(found, [Some(11), None, None]);
     }
 
     #[test]

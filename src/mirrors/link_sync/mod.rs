@@ -8,7 +8,9 @@
 //! A sync round has independent parts: `groups` (offsets, using `coordinators`), `schemas`,
 //! `topics` and `access`. `machine` computes the differences between the clusters, and `owner` is
 //! the identity that writes them. `masks` runs on any broker whose readers wait for schemas.
-//! `wishes` runs the rounds that a switch asks for, and `handover` marks offsets after one.
+//! `wishes` runs the rounds that a switch asks for, and `handover` marks offsets after one. `ahead`
+//! deals with groups that have read further here than at the source, and `outputs` keeps offsets
+//! from arriving before the records that their applications have written.
 //!
 //! # Invariants
 //!
@@ -22,6 +24,7 @@
 //! * A link whose topics have all taken the place of their source copies nothing more.
 
 mod access;
+mod ahead;
 mod coordinators;
 mod fence;
 mod groups;
@@ -30,6 +33,7 @@ mod handover;
 mod machine;
 mod masks;
 pub(super) mod origins;
+mod outputs;
 pub(super) mod owner;
 pub(super) mod schemas;
 mod stopped;
@@ -104,6 +108,8 @@ struct Round<'a> {
     outcome: Outcome,
     /// Whether a graceful stop would lose masked fields, and nobody has agreed.
     lacks_consent: bool,
+    source_offsets: Arc<parking_lot::Mutex<ahead::SourceOffsets>>,
+    waiting: Arc<parking_lot::Mutex<[Option<outputs::Waiting>; 2]>>,
 }
 
 /// The result of one part of a sync round, such as offsets or ACLs. The error says why the part ended early.
@@ -185,8 +191,9 @@ pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<Str
     let outcomes = Mirrors::from_context(context).copied.lock();
     for part in Part::ALL {
         let is_shown = matches!(part, Part::Fence | Part::Offers) || is_on(link, part);
-        if is_shown
-            && let Some((outcome, _)) = outcomes.get(&(link.name.clone(), part))
+        // A rewind of groups can fail although the link copies none.
+        if let Some((outcome, _)) = outcomes.get(&(link.name.clone(), part))
+            && (is_shown || outcome.problem.is_some())
             && outcome.at != 0
         {
             entries.push((part.name().to_owned(), Some(outcome.encode())));
@@ -201,6 +208,10 @@ pub(super) struct LinkSync<'a> {
     link: &'a Link,
     /// The offsets synced so far. The lock keeps two rounds from writing offsets at once.
     copied_offsets: Mutex<machine::Written>,
+    /// The offsets that the last rounds have read at the source.
+    source_offsets: Arc<parking_lot::Mutex<ahead::SourceOffsets>>,
+    /// The offsets that wait for records, in the mirrored topics and in this cluster's own.
+    waiting: Arc<parking_lot::Mutex<[Option<outputs::Waiting>; 2]>>,
     schemas: Mutex<schemas::Reading>,
     refused: parking_lot::Mutex<growth::Refused>,
 }
@@ -216,7 +227,15 @@ impl<'a> LinkSync<'a> {
         }
 
         let refused = parking_lot::Mutex::default();
-        Self { context, link, copied_offsets: Mutex::default(), schemas: Mutex::default(), refused }
+        Self {
+            context,
+            link,
+            copied_offsets: Mutex::default(),
+            source_offsets: Arc::default(),
+            waiting: Arc::default(),
+            schemas: Mutex::default(),
+            refused,
+        }
     }
 
     /// Records, for each topic that was compared with the source, why it cannot get more partitions, if so.
@@ -303,9 +322,15 @@ impl<'a> LinkSync<'a> {
             pause = interval.min(TICK);
 
             let image = self.context.image();
+            if !link_coordinator::is_here(self.context, &image) {
+                // Another broker reads newer offsets now.
+                self.source_offsets.lock().clear();
+                *self.waiting.lock() = [None, None];
+                continue;
+            }
             // The regular rounds rest while a switch asks for rounds itself, and after all topics
             // have taken the place of their source.
-            if !link_coordinator::is_here(self.context, &image) || self.is_at_rest(&image) {
+            if self.is_at_rest(&image) {
                 continue;
             }
 
@@ -322,6 +347,12 @@ impl<'a> LinkSync<'a> {
                 .collect();
             drop(image);
 
+            // Without a sync of groups, no round rewinds.
+            let rewinds_first = !truncated.is_empty() && !is_on(self.link, Part::Groups);
+            if rewinds_first {
+                self.rewind(&truncated, &machine::Written::default()).await;
+            }
+
             if is_due {
                 // A slow round must not write what it has read after a switch has copied newer state.
                 let has_switch =
@@ -331,7 +362,7 @@ impl<'a> LinkSync<'a> {
             } else if !truncated.is_empty() {
                 // A sync round holds this lock while it copies offsets. Skip the rewind then: that
                 // round rewinds by itself, and the offsets that it copies must not be moved back.
-                if let Ok(copied_offsets) = self.copied_offsets.try_lock() {
+                if !rewinds_first && let Ok(copied_offsets) = self.copied_offsets.try_lock() {
                     self.rewind(&truncated, &copied_offsets).await;
                 }
                 // These logs agree with the source's now, so they can get all of its settings.
@@ -365,6 +396,11 @@ impl<'a> LinkSync<'a> {
 
     /// The last sync round for topics that have all source records. Returns whether they may stop gracefully.
     pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
+        let image = self.context.image();
+        let awaits_rewind = topics.iter().any(|(topic, _)| groups::awaits_rewind(&image, topic));
+        if awaits_rewind && !is_on(self.link, Part::Groups) {
+            return false;
+        }
         self.round(RoundReason::GracefulStop, topics).await
     }
 
@@ -386,7 +422,16 @@ impl<'a> LinkSync<'a> {
         drop(copied_offsets);
 
         self.round(RoundReason::FailOver, topics).await;
-        true
+
+        let mut here = self.here();
+        let mut fence = Fence::default();
+        let remembered = &self.source_offsets;
+        let work =
+            ahead::take_back(self.context, self.link, &mut here, &mut fence, topics, remembered);
+        if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, Box::pin(work)).await {
+            self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
+        }
+        !fence.has_failed
     }
 
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
@@ -446,8 +491,10 @@ impl<'a> LinkSync<'a> {
             topics,
             copied_offsets,
         ));
-        if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
-            self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
+        let problem = until(Instant::now() + FAIL_OVER_MAX, work).await.err();
+        // Without a sync of groups, no round would take an earlier problem back.
+        if problem.is_some() || !is_on(self.link, Part::Groups) {
+            self.note(Part::Groups, Outcome { problem, ..Outcome::default() });
         }
         !fence.has_failed
     }
@@ -462,6 +509,8 @@ impl<'a> LinkSync<'a> {
             fence: Fence::default(),
             outcome: Outcome::default(),
             lacks_consent: false,
+            source_offsets: self.source_offsets.clone(),
+            waiting: self.waiting.clone(),
         }
     }
 

@@ -177,7 +177,7 @@ impl Round<'_> {
     }
 
     /// Has the controller store the origins of items. An entry without a value is removed.
-    async fn store(&self, part: Part, changes: &[(&str, Option<String>)]) -> Ended {
+    pub(super) async fn store(&self, part: Part, changes: &[(&str, Option<String>)]) -> Ended {
         for chunk in changes.chunks(ENTRIES_MAX) {
             let entries = chunk
                 .iter()

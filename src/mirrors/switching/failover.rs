@@ -25,7 +25,9 @@ use vltava_protocol::mirrors::state::{Handover, Phase};
 use vltava_protocol::mirrors::switch::{SWITCH, Stage, SwitchId};
 use vltava_protocol::mirrors::{TOPICS_MAX, resource_with};
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use vltava_requests::api::context::Context;
+use vltava_security::vocabulary::Operation;
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -73,6 +75,41 @@ pub(super) async fn is_source_silent(
         .filter_map(|(id, _)| progress.get(&id)?.lock().contact_at)
         .any(|contact_at| contact_at > began);
     Ok(!has_answered && !has_served_a_fetch)
+}
+
+/// The mirrored topics of `link` that its user could not fence at the source, for lack of AlterConfigs.
+pub(crate) async fn unfenceable(
+    context: &Context,
+    image: &Image,
+    link: &Link,
+) -> Result<Vec<String>, ApiError> {
+    let topics: Vec<_> = mirrors::mirrors(image)
+        .filter(|(_, mirror)| mirror.link == link.name && mirror.phase != Phase::Stopped)
+        .map(|(topic, mirror)| MetadataRequestTopic {
+            name: Some(mirror.name_at_source(&topic.name).to_owned()),
+            ..Default::default()
+        })
+        .collect();
+    let settings = source::settings(context, link).await.map_err(|why| invalid(&why))?;
+    let mut source = source::connect_to_any(link, settings).await.map_err(source::source_error)?;
+
+    let alter_configs = 1_i32 << Operation::AlterConfigs.code();
+    let mut names = Vec::new();
+    for chunk in topics.chunks(TOPICS_MAX) {
+        let request = MetadataRequest {
+            topics: Some(chunk.to_vec()),
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
+        let answered = source.ask(&request).await.map_err(source::source_error)?.topics;
+        let refused = answered.into_iter().filter(|topic| {
+            topic.error_code != ErrorCode::UnknownTopicOrPartition.code()
+                && topic.topic_authorized_operations & alter_configs == 0
+        });
+        names.extend(refused.filter_map(|topic| topic.name));
+    }
+    Ok(names)
 }
 
 /// Whether the source is there, but does not accept the link's connection, login or request.

@@ -187,7 +187,7 @@ async fn mirrored_from(
     for (topic, mirror) in mirrors::mirrors(image) {
         let is_live = mirror.source_cluster == cluster && mirror.phase != Phase::Stopped;
         if is_live && call.check(&permissions::METADATA_OF_ALL, &topic.name).await.is_ok() {
-            let has_same_offsets = mirrors::cut(image, topic.id, 0).is_none()
+            let has_same_offsets = mirrors::cuts_checksum(image, topic.id).is_none()
                 && mirrors::all_stored(image, topic)
                     .iter()
                     .all(|(_, stored)| stored.keep.is_none() && stored.failure.is_none());
