@@ -37,8 +37,7 @@ impl Running {
     fn start(context: &Arc<Context>, name: String, capture: Capture) -> Self {
         let report = Arc::new(Mutex::new(Report::default()));
         context.captures.reports.lock().insert(name.clone(), report.clone());
-        let job =
-            Job { context: context.clone(), name: name.clone(), capture: capture.clone(), report };
+        let job = Job::new(context.clone(), name.clone(), capture.clone(), report);
 
         let (is_alive, life) = oneshot::channel();
         let thread = Arbiter::new();

@@ -11,6 +11,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::postgres::Lsn;
 use crate::postgres::catalog::Column;
 use crate::postgres::visibility::Visibility;
 use crate::postgres::wire::{Cell, Row};
@@ -29,6 +30,9 @@ pub(crate) struct Guard {
     /// The id of a transaction that began after the snapshot did. The guard knows nothing about
     /// earlier ones, whose changes may have been written before, or were not published yet.
     pub(crate) barrier: Option<u64>,
+    /// Where the log has ended before the barrier. Each change that an admitted query has not seen is
+    /// later, so rows get this position: a reader may keep the record of a key that has the highest.
+    pub(crate) barrier_lsn: Lsn,
     /// The transactions since then that have changed a table with a snapshot.
     streamed: HashSet<u32>,
 }

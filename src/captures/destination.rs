@@ -4,7 +4,7 @@
 //! user apply. Records are written and read as the broker, because the position is in the same
 //! transaction. So the owner's right to write is checked here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ use vltava_client::consumer::Chunk;
 use vltava_client::offsets::{self, EARLIEST, LATEST};
 use vltava_client::partition::{Target, missing};
 use vltava_client::{ClientError, Cluster, Settings, fetch};
+use vltava_config::LogConfig;
+use vltava_metadata::tables::{self, Mode};
 use vltava_protocol::captures::Capture;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition, host_port, list_items};
@@ -50,6 +52,8 @@ pub(crate) struct Destination {
     client_id: String,
     /// Whether schemas that a connector has registered are used in place of equivalent ones of ours.
     adopts_schemas: bool,
+    /// Whether the brokers compact a topic that has no policy of its own.
+    compacts_by_default: bool,
 }
 
 /// A topic as this broker's metadata shows it.
@@ -105,6 +109,8 @@ impl Destination {
             owner: Caller::from_owner_text(&capture.owner),
             client_id,
             adopts_schemas: capture.takeover.is_some(),
+            compacts_by_default: LogConfig::lenient(&context.config.load(), &BTreeMap::new())
+                .compact,
         }
     }
 
@@ -117,9 +123,23 @@ impl Destination {
     /// Whether a topic is meant to equal its table: it is compacted, or is a table of last values.
     pub(crate) fn is_copy(&self, name: &str) -> bool {
         let image = self.context.image();
-        let Some(settings) = image.configs.topic(name) else { return false };
-        settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
-            || settings.get("iceberg.mode").is_some_and(|mode| mode.trim() == "last")
+        let settings = image.configs.topic(name);
+        let setting = |key: &str| settings.and_then(|settings| settings.get(key));
+        let is_compacted = match setting("cleanup.policy") {
+            Some(policy) => policy.contains("compact"),
+            None => self.compacts_by_default && image.topics.id(name).is_some(),
+        };
+        is_compacted || setting("iceberg.mode").is_some_and(|mode| mode.trim() == "last")
+    }
+
+    /// Whether a topic has an Iceberg table with typed columns that keeps each record.
+    pub(crate) fn has_table_of_all_records(&self, name: &str) -> bool {
+        tables::mode(&self.context.image(), name) == Some(Mode::Schema)
+    }
+
+    /// Like [`Self::is_copy`]; `None` if there is no such topic.
+    pub(crate) fn as_copy(&self, name: &str) -> Option<bool> {
+        self.topic(name).map(|_| self.is_copy(name))
     }
 
     /// Fails unless the capture's owner may write to `topic`.
@@ -249,7 +269,10 @@ impl Destination {
         if answer.status != 200 {
             let why =
                 String::from_iter(json["message"].as_str().unwrap_or_default().chars().take(500));
-            return Err(Failure::Refused(format!("the schema registry refuses {subject}: {why}")));
+            let why = format!("the schema registry refuses {subject}: {why}");
+            // These two are about the schema, and not about the registry or the capture's owner.
+            let is_incompatible = matches!(answer.status, 409 | 422);
+            return Err(if is_incompatible { Failure::Table(why) } else { Failure::Refused(why) });
         }
         Ok(json)
     }

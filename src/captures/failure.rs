@@ -27,6 +27,9 @@ pub(crate) enum Failure {
     /// A setting, a permission or a table must be changed first.
     #[error("{0}")]
     Refused(String),
+    /// One table, or one of its rows, cannot be written. The other tables could go on.
+    #[error("{0}")]
+    Table(String),
     /// Going on would leave changes out. Only a repair, or the return of what is lost, helps.
     #[error("{0}")]
     Gap(String),
@@ -36,6 +39,19 @@ impl Failure {
     /// `what` completes the sentence "the database has sent".
     pub(crate) fn protocol(what: impl Into<String>) -> Self {
         Self::Protocol(what.into())
+    }
+
+    /// Whether the database has refused a query because a table is locked.
+    pub(crate) fn is_lock(&self) -> bool {
+        matches!(self, Self::Database { code, .. } if code == "55P03")
+    }
+
+    /// Whether the database will give the same error again. Those of connections, conflicts, resources,
+    /// locks and shutdowns pass by themselves.
+    pub(crate) fn is_lasting_refusal(&self) -> bool {
+        const PASSING_CLASSES: [&str; 5] = ["08", "40", "53", "55", "57"];
+        let Self::Database { code, .. } = self else { return false };
+        !PASSING_CLASSES.iter().any(|class| code.starts_with(class))
     }
 }
 

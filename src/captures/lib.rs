@@ -30,8 +30,11 @@
 //! * Records and the position after them are committed in one transaction. A runner fences its
 //!   predecessor before it reads the position.
 //! * The slot is confirmed only up to a committed position. If it is further, the capture stops.
+//! * A position counts only in its own `history` of the log. A gap is stored, and only a repair ends it.
+//! * A change is left out only if a repair can make up for it, or is ordered: see `session/troubles.rs`.
 //! * A snapshot never writes an older state of a row after a newer one.
 //! * Where a topic may differ from its table, the position says why until the table is repaired.
+//!   Whatever has changed in the catalog is such a doubt, unless it is proven harmless: see `definition`.
 //! * What the settings have hidden stays `hidden` when the database renames it.
 //! * Memory does not grow with a transaction or a table: a full outbox stops the reading.
 //! * A capture changes no table and no publication. It writes only marks into the database's log.
@@ -40,11 +43,17 @@
 pub mod actor;
 mod checking;
 mod chunk;
+mod definition;
 mod destination;
+mod doubts;
 mod events;
 mod examination;
 mod failure;
 mod hidden;
+mod history;
+mod keys;
+mod mismatches;
+mod notes;
 mod outbox;
 mod position;
 mod postgres;
@@ -57,6 +66,7 @@ mod statements;
 mod tables;
 mod takeover;
 pub mod testing;
+mod troubles;
 mod values;
 
 pub use examination::examine;

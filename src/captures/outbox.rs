@@ -14,7 +14,7 @@ use crate::sender::{Commit, Committed, Parcel, States};
 use vltava_client::transactions::Batches;
 use vltava_protocol::types::{Millis, PartitionId, Uuid};
 use vltava_protocol::wire::compression::{Codec, Compression};
-use vltava_protocol::wire::records::{self, RecordHeader};
+use vltava_protocol::wire::records::{self, BatchBuilder, RecordHeader};
 
 /// The header with the `topic.prefix` of the capture, or of the connector, that has written a record.
 pub(crate) const PREFIX_HEADER: &str = "__debezium.context.connectorLogicalName";
@@ -77,19 +77,14 @@ impl Outbox {
     }
 
     pub(crate) fn push(&mut self, address: &Address<'_>, record: &Record<'_>, timestamp: Millis) {
-        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-        let own_header = record.header.map(|(_, value)| value);
-        let added = record.added_headers.iter();
-        let added_bytes: usize =
-            added.clone().map(|(name, value)| name.len() + length(value.as_deref())).sum();
-        let header_bytes = length(own_header) + added_bytes;
-        let size = length(record.key) + length(record.value) + header_bytes + RECORD_OVERHEAD;
+        let size = estimated_size(record);
         self.bytes += size;
         self.records += 1;
         self.waiting_since.get_or_insert_with(Instant::now);
 
         let common = self.headers.iter().map(|(name, value)| (*name, value.as_bytes()));
         let usual = record.header.into_iter().chain(common).map(|(name, it)| (name, Some(it)));
+        let added = record.added_headers.iter();
         let all = usual.chain(added.map(|(name, value)| (*name, value.as_deref())));
         let headers =
             Vec::from_iter(all.map(|(name, value)| RecordHeader { key: name.as_bytes(), value }));
@@ -98,6 +93,17 @@ impl Outbox {
         let batch =
             self.batches.with_room(address.topic, address.partition, room, self.compression);
         batch.append_with_headers(timestamp, record.key, record.value, headers.iter().copied());
+    }
+
+    /// About the size of a batch with only `record`. One that is within `bytes_max` may be smaller.
+    pub(crate) fn size_alone(&self, record: &Record<'_>, bytes_max: usize) -> usize {
+        let size = estimated_size(record);
+        if size <= bytes_max {
+            return size;
+        }
+        let mut batch = BatchBuilder::new().compression(self.compression);
+        batch.append(0, record.key, record.value);
+        batch.build().len() + size - length(record.key) - length(record.value)
     }
 
     /// The number of records that have not been handed to the sender yet.
@@ -148,6 +154,18 @@ impl Outbox {
     pub(crate) fn has_delivered(&self) -> bool {
         self.committed.borrow().records > 0
     }
+}
+
+fn length(bytes: Option<&[u8]>) -> usize {
+    bytes.map_or(0, <[u8]>::len)
+}
+
+/// The most bytes that `record` adds to a batch without compression.
+fn estimated_size(record: &Record<'_>) -> usize {
+    let own_header = record.header.map(|(_, value)| value);
+    let added = record.added_headers.iter();
+    let added_bytes: usize = added.map(|(name, value)| name.len() + length(value.as_deref())).sum();
+    length(record.key) + length(record.value) + length(own_header) + added_bytes + RECORD_OVERHEAD
 }
 
 /// Whether a capture or a connector with another `topic_prefix` has written `record`. With

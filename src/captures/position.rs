@@ -1,9 +1,10 @@
 //! How far a capture has come, as the topic `__vltava_captures` stores it.
 //!
 //! The key `ID` has the capture's [`Position`] in the database's log, and each key `ID/OID` the
-//! [`TableState`] of one table. `ID/hidden/OID` has its [`SeenTable`], and `ID/partitions/OID` its
-//! [`Partitions`]. Release 0.5.0 skips these two keys. The values are JSON. A field that this release
-//! does not know stops the capture, because writing the value back would lose it.
+//! [`TableState`] of one table. `ID/hidden/OID` has its [`SeenTable`], `ID/history` the position's
+//! [`History`], and further keys the [`Notes`]. Release 0.5.0 skips these three kinds of keys. The
+//! values are JSON. A field that this release does not know stops the capture, because writing the
+//! value back would lose it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::destination::Destination;
 use crate::failure::{Failure, Result};
 use crate::hidden::SeenTable;
-use crate::postgres::catalog::Partitions;
+use crate::history::History;
+use crate::notes::Notes;
 use crate::postgres::replication::System;
 use crate::postgres::slot::Slot;
 use crate::postgres::{Lsn, Oid, lsn_text};
@@ -48,6 +50,18 @@ pub(crate) struct Position {
     pub(crate) has_snapshot_rows: bool,
     /// Whether the capture has halted here, so that a connector may have been given this position.
     pub(crate) is_final: bool,
+    /// Set until a repair. Release 0.5.0 does not know this field, and so does not go on either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) gap: Option<Gap>,
+}
+
+/// Changes are known to be missing after a position.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Gap {
+    pub(crate) reason: String,
+    /// Whether the slot has a change that the database cannot send.
+    pub(crate) needs_new_slot: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -63,37 +77,41 @@ pub(crate) struct Partial {
 #[derive(Default)]
 pub(crate) struct Stored {
     pub(crate) position: Option<Position>,
+    pub(crate) history: Option<History>,
     pub(crate) tables: BTreeMap<Oid, TableState>,
     pub(crate) hidden: BTreeMap<Oid, SeenTable>,
-    pub(crate) partitions: BTreeMap<Oid, Partitions>,
+    pub(crate) notes: Notes,
     /// Whether there is no position, and the topic of positions was replaced since the capture's creation.
     pub(crate) is_lost: bool,
 }
 
 impl Position {
-    /// Returns the position from which the stream can go on without a gap, or the reason why there is none.
+    /// Returns the end of the part of the capture's history that the database has. The error says why
+    /// this is another database. The right one may come back, so that is no gap yet.
     ///
     /// `fork` is where the timeline of `system` has left that of this position, if it descends from it.
-    pub(crate) fn resume_at(
+    pub(crate) fn shared_end(
         &self,
-        lsn: Lsn,
         system: &System,
         fork: Option<Lsn>,
         slot: Option<&Slot>,
-    ) -> Result<Lsn, String> {
-        if system.id != self.system {
-            return Err(
-                "the host has another database than the one that the capture has read".to_owned()
-            );
+    ) -> Result<Lsn, &'static str> {
+        // Another database of the same server may have been given the name.
+        if system.id != self.system || slot.is_some_and(|slot| !slot.is_usable) {
+            return Err("the host has another database than the one that the capture has read");
         }
-
-        // The part of the capture's history that the database still has.
         let shared_end = if system.timeline == self.timeline { Some(system.end) } else { fork };
-        let Some(shared_end) = shared_end else {
-            return Err(
-                "the database does not descend from the one that the capture has read".to_owned()
-            );
-        };
+        shared_end.ok_or("the database does not descend from the one that the capture has read")
+    }
+
+    /// Returns the position from which the stream can go on without a gap, or the reason why there is none.
+    pub(crate) fn resume_at(
+        &self,
+        system: &System,
+        shared_end: Lsn,
+        slot: Option<&Slot>,
+    ) -> Result<Lsn, String> {
+        let lsn = self.lsn.unwrap_or(0);
         // After a failover the capture may have passed a part of the log that is gone, but had nothing
         // for it. On one timeline, a shorter log is that of an old disk.
         let is_rewound = system.timeline == self.timeline && lsn > shared_end;
@@ -112,8 +130,11 @@ impl Position {
 
     /// Whether `slot` is the one that the capture has made, as far as anybody can tell.
     pub(crate) fn owns(&self, slot: &Slot, system: &System) -> bool {
-        let is_ahead = self.lsn.is_some() && slot.confirmed > self.lsn;
-        slot.is_usable && system.id == self.system && !is_ahead
+        let is_own = match (self.lsn, slot.confirmed) {
+            (Some(lsn), Some(confirmed)) => confirmed <= lsn,
+            _ => slot.is_usable,
+        };
+        is_own && system.id == self.system
     }
 }
 
@@ -121,7 +142,14 @@ impl Position {
 pub(crate) fn check_slot(slot: Option<&Slot>, lsn: Lsn) -> Result<(), String> {
     let why = match slot {
         None => "its slot is gone",
-        Some(slot) if slot.is_invalidated => "the database has removed log that its slot needs",
+        Some(slot) if slot.is_invalidated => match slot.invalidation_reason.as_deref() {
+            Some("idle_timeout") => {
+                "the database has given its slot up, which was idle for longer than \
+                 idle_replication_slot_timeout"
+            }
+            None | Some("wal_removed") => "the database has removed log that its slot needs",
+            Some(_) => "the database has invalidated its slot",
+        },
         Some(slot) if slot.confirmed.is_none_or(|confirmed| confirmed > lsn) => {
             "its slot is ahead of its position, because the slot was replaced or read by somebody \
              else, or because this cluster has lost records"
@@ -139,14 +167,14 @@ pub(crate) fn key(capture: &Capture, table: Option<Oid>) -> String {
     }
 }
 
+/// The key of the position's history.
+pub(crate) fn history_key(capture: &Capture) -> String {
+    format!("{}/history", capture.id)
+}
+
 /// The key of the names under which a table and its columns were hidden.
 pub(crate) fn hidden_key(capture: &Capture, table: Oid) -> String {
     format!("{}/hidden/{table}", capture.id)
-}
-
-/// The key of a table's partitions.
-pub(crate) fn partitions_key(capture: &Capture, table: Oid) -> String {
-    format!("{}/partitions/{table}", capture.id)
 }
 
 /// Reads what `capture` has stored. Its earlier runners must be fenced.
@@ -180,12 +208,14 @@ pub(crate) async fn load(destination: &mut Destination, capture: &Capture) -> Re
         let oid_after = |prefix: &str| rest.strip_prefix(prefix)?.parse::<Oid>().ok();
         if rest.is_empty() {
             stored.position = Some(serde_json::from_slice(&json).map_err(unreadable)?);
+        } else if rest == "/history" {
+            stored.history = Some(serde_json::from_slice(&json).map_err(unreadable)?);
         } else if let Some(oid) = oid_after("/") {
             stored.tables.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
         } else if let Some(oid) = oid_after("/hidden/") {
             stored.hidden.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
-        } else if let Some(oid) = oid_after("/partitions/") {
-            stored.partitions.insert(oid, serde_json::from_slice(&json).map_err(unreadable)?);
+        } else {
+            stored.notes.load(&rest, &json).map_err(unreadable)?;
         }
     }
 
@@ -208,11 +238,10 @@ mod tests {
         fork: Option<Lsn>,
         confirmed: Option<Lsn>,
     ) -> Result<Lsn, String> {
-        let position =
-            Position { system: "7".to_owned(), timeline: 2, written: 100, ..Default::default() };
+        let position = Position { timeline: 2, lsn: Some(200), written: 100, ..Default::default() };
         let system = System { id: "7".to_owned(), timeline, end };
         let slot = confirmed.map(|lsn| Slot { confirmed: Some(lsn), ..Default::default() });
-        position.resume_at(200, &system, fork, slot.as_ref())
+        position.resume_at(&system, fork.unwrap_or(end), slot.as_ref())
     }
 
     #[test]
@@ -229,7 +258,24 @@ mod tests {
         assert_eq!(resume(3, 300, Some(100), Some(90)), Ok(100));
         assert!(resume(3, 300, Some(99), Some(90)).unwrap_err().contains("has lost changes"));
         assert!(resume(3, 300, Some(100), Some(150)).unwrap_err().contains("is ahead"));
-        assert!(resume(1, 300, None, Some(90)).unwrap_err().contains("does not descend"));
+    }
+
+    #[test]
+    fn another_server_is_told_from_the_own_one() {
+        let position = Position { system: "7".to_owned(), timeline: 2, ..Default::default() };
+        let shared_end = |id: &str, timeline| {
+            position.shared_end(&System { id: id.to_owned(), timeline, end: 300 }, None, None)
+        };
+        assert_eq!(shared_end("7", 2), Ok(300));
+        assert!(shared_end("8", 2).unwrap_err().contains("another database"));
+        assert!(shared_end("7", 1).unwrap_err().contains("does not descend"));
+    }
+
+    #[test]
+    fn a_slot_that_was_idle_is_not_blamed_on_the_size_of_the_log() {
+        let invalidation_reason = Some("idle_timeout".to_owned());
+        let slot = Slot { is_invalidated: true, invalidation_reason, ..Default::default() };
+        assert!(check_slot(Some(&slot), 1).unwrap_err().contains("idle_replication_slot_timeout"));
     }
 
     #[test]

@@ -9,16 +9,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::destination::Destination;
 use crate::failure::{Failure, Result};
-use crate::position::{self, Position, Stored};
+use crate::position::{self, Position, Stored, check_slot};
 use crate::postgres::connection::Connection;
 use crate::postgres::login::{self, Purpose};
 use crate::postgres::slot::Slot;
 use crate::settings::Options;
 use crate::spill::Spill;
+use crate::troubles::Troubles;
 use crate::{sender, session};
 use vltava_client::transactions::Writer;
+use vltava_protocol::advice::Command;
 use vltava_protocol::backoff::Backoff;
 use vltava_protocol::captures::{Capture, Goal, Phase, Report};
+use vltava_protocol::text::OnOneLine;
 use vltava_requests::api::captures::forget;
 use vltava_requests::api::context::Context;
 
@@ -36,6 +39,9 @@ pub(crate) struct Job {
     pub(crate) name: String,
     pub(crate) capture: Capture,
     pub(crate) report: Arc<Mutex<Report>>,
+    pub(crate) troubles: Mutex<Troubles>,
+    /// The standbys that the stream waits for. A snapshot then waits for them too.
+    awaited_standbys: Mutex<Option<String>>,
 }
 
 /// Runs until the capture is deleted, or its thread is stopped.
@@ -48,7 +54,7 @@ pub(crate) async fn run(job: Job) {
 
         // The slot goes on growing, also while the fault is on this side.
         if matches!(failure, Failure::Cluster(_)) {
-            let _ = look_at_slot(&job).await;
+            let _ = job.look_at_slot().await;
         }
         if began.elapsed() > HEALTHY_AFTER {
             backoff.reset();
@@ -67,6 +73,7 @@ async fn attempt(job: &Job) -> Result<()> {
     let stored = position::load(&mut destination, &job.capture).await?;
     job.note_stored(&stored);
 
+    let paused_at = stored.position.clone().filter(|_| job.capture.goal == Goal::Pause);
     match job.capture.goal {
         Goal::Delete | Goal::Abandon => return delete(job, writer, stored).await,
         Goal::Pause => job.report.lock().phase = Phase::Paused,
@@ -82,25 +89,27 @@ async fn attempt(job: &Job) -> Result<()> {
             report.final_lsn = final_lsn;
         }
     }
-    watch_slot(job).await.map(|never| match never {})
+    watch_slot(job, paused_at).await.map(|never| match never {})
 }
 
-/// Reports how much log the slot of a capture keeps that writes nothing.
-async fn watch_slot(job: &Job) -> Result<Infallible> {
+/// Reports how much log the slot of a capture keeps that writes nothing. Fails if the capture
+/// could not go on from where it is `paused_at`.
+async fn watch_slot(job: &Job, paused_at: Option<Position>) -> Result<Infallible> {
     let options = job.options()?;
     let mut database = job.connect(&options, Purpose::Queries).await?;
     loop {
-        job.note_slot(database.slot(&options.slot).await?.as_ref());
+        let slot = database.slot(&options.slot).await?;
+        job.note_slot(slot.as_ref());
+        match &paused_at {
+            Some(Position { gap: Some(gap), .. }) => return Err(job.gap(&gap.reason)),
+            Some(Position { lsn: Some(lsn), .. }) => {
+                check_slot(slot.as_ref(), *lsn).map_err(|why| job.gap(&why))?;
+            }
+            _ => {}
+        }
         job.note_recovery();
         sleep(WATCH_INTERVAL).await;
     }
-}
-
-async fn look_at_slot(job: &Job) -> Result<()> {
-    let options = job.options()?;
-    let mut database = job.connect(&options, Purpose::Queries).await?;
-    job.note_slot(database.slot(&options.slot).await?.as_ref());
-    Ok(())
 }
 
 /// Drops the slot if that is wanted, and then removes the position and the capture. Each step can be repeated.
@@ -114,10 +123,10 @@ async fn delete(job: &Job, mut writer: Writer, stored: Stored) -> Result<()> {
 
     let keys = stored.tables.keys().map(|oid| Some(*oid)).chain([None]);
     let keys = keys.map(|table| position::key(&job.capture, table));
+    let keys = keys.chain([position::history_key(&job.capture)]);
     let hidden_keys = stored.hidden.keys().map(|oid| position::hidden_key(&job.capture, *oid));
-    let partition_keys =
-        stored.partitions.keys().map(|oid| position::partitions_key(&job.capture, *oid));
-    let tombstones = keys.chain(hidden_keys).chain(partition_keys).map(|key| (key, None));
+    let notes_keys = stored.notes.keys(&job.capture.id);
+    let tombstones = keys.chain(hidden_keys).chain(notes_keys).map(|key| (key, None));
     sender::commit(&mut writer, job.capture.partition, tombstones.collect(), job.now()).await?;
     Ok(forget(&job.context, &job.name, &job.capture.id).await?)
 }
@@ -129,7 +138,8 @@ async fn drop_own_slot(job: &Job, stored: &Stored) -> Result<()> {
     let Some(slot) = database.slot(&options.slot).await? else { return Ok(()) };
 
     let system = job.connect(&options, Purpose::Replication).await?.identify_system().await?;
-    if !stored.position.as_ref().is_some_and(|position| position.owns(&slot, &system)) {
+    let is_own = stored.position.as_ref().is_some_and(|position| position.owns(&slot, &system));
+    if !is_own || !slot.is_usable {
         return Err(Failure::Refused(format!(
             "the slot {} is not as this capture has left it, and may be somebody else's. Drop it in \
              the database, or delete the capture with --keep-slot",
@@ -140,6 +150,43 @@ async fn drop_own_slot(job: &Job, stored: &Stored) -> Result<()> {
 }
 
 impl Job {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        name: String,
+        capture: Capture,
+        report: Arc<Mutex<Report>>,
+    ) -> Self {
+        let troubles = Mutex::default();
+        Self { context, name, capture, report, troubles, awaited_standbys: Mutex::default() }
+    }
+
+    /// The command that repairs all tables.
+    pub(crate) fn repair_command(&self) -> Command {
+        Command::new("vltava captures").option("--capture", &self.name).flag("--repair")
+    }
+
+    /// The command that repairs the table with this full name. It repairs all if `--tables` would
+    /// take the name for a list or a pattern.
+    pub(crate) fn repair_command_for(&self, table: &str) -> Command {
+        if table.contains([',', '*', '\\']) || table.trim() != table {
+            return self.repair_command();
+        }
+        self.repair_command().option("--tables", table)
+    }
+
+    /// The failure for changes that are missing, or cannot be sent, for this reason.
+    pub(crate) fn gap(&self, why: &str) -> Failure {
+        Failure::Gap(format!("{why}. `{}` reads all tables again", self.repair_command()))
+    }
+
+    /// Reports how much log the slot keeps, with a connection for only that.
+    pub(crate) async fn look_at_slot(&self) -> Result<()> {
+        let options = self.options()?;
+        let mut database = self.connect(&options, Purpose::Queries).await?;
+        self.note_slot(database.slot(&options.slot).await?.as_ref());
+        Ok(())
+    }
+
     /// The checked settings. They are read for each attempt, since they depend on the broker's own.
     pub(crate) fn options(&self) -> Result<Options> {
         let read = Options::read(&self.capture.settings);
@@ -185,8 +232,22 @@ impl Job {
     /// Notes `what` the capture waits for, or that it waits no longer.
     pub(crate) fn note_wait(&self, what: Option<String>) {
         let mut report = self.report.lock();
-        report.waits_for = what;
+        report.waits_for = self.awaited_standbys.lock().clone().or(what);
         self.update_held_since(&mut report);
+    }
+
+    /// Notes the `slots` of the standbys without which the database sends nothing.
+    pub(crate) fn note_absent_standbys(&self, slots: &[String]) {
+        let what = (!slots.is_empty()).then(|| {
+            format!(
+                "the standby with the slot {}, which the database's synchronized_standby_slots names",
+                OnOneLine(&slots.join(", "))
+            )
+        });
+        let before = std::mem::replace(&mut *self.awaited_standbys.lock(), what);
+        if before.is_some() || !slots.is_empty() {
+            self.note_wait(None);
+        }
     }
 
     /// Notes that the capture works again.

@@ -3,6 +3,7 @@
 //! Both run beside the session, on its thread. So the next records are encoded while the last ones are
 //! under way, and the database hears from the capture even while that reads nothing.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -25,6 +26,8 @@ const TRANSACTION_TIME: Duration = Duration::from_millis(200);
 /// How often the database is asked how far it has sent its log.
 const REPLY_INTERVAL: Duration = Duration::from_secs(1);
 const STATES_BATCH_BYTES: usize = 256 << 10;
+pub(crate) const TOO_LARGE: &str = "a row is too large for its topic. Raise the topic's \
+                                    max.message.bytes, or exclude the large column";
 
 /// New values for the topic of positions, by their keys. `None` deletes a key.
 pub(crate) type States = BTreeMap<String, Option<String>>;
@@ -74,7 +77,7 @@ pub(crate) async fn send(
 
     while let Some(parcel) = parcels.recv().await {
         let age = began.get_or_insert_with(Instant::now).elapsed();
-        writer.write(parcel.batches).await.map_err(explain)?;
+        writer.write(parcel.batches).await.map_err(|error| explain(job, error))?;
         states.extend(parcel.states);
         records += parcel.records;
 
@@ -119,20 +122,20 @@ pub(crate) async fn commit(
     Ok(writer.commit().await?)
 }
 
-fn explain(error: ClientError) -> Failure {
+fn explain(job: &Job, error: ClientError) -> Failure {
     if error.code() == Some(ErrorCode::MessageTooLarge) {
-        return Failure::Refused(format!(
-            "a row is too large for its topic. Raise the topic's max.message.bytes, or exclude the \
-             large column ({error})"
-        ));
+        job.troubles.lock().has_refused_size = true;
+        return Failure::Refused(format!("{TOO_LARGE} ({error})"));
     }
     error.into()
 }
 
-/// Confirms the slot after each commit, and at least once a second.
+/// Confirms the slot after each commit, and at least once a second. There is a `limit` to that while the
+/// database could take the capture for a synchronous standby.
 pub(crate) async fn confirm(
     mut feedback: Feedback,
     mut committed: watch::Receiver<Committed>,
+    limit: &Cell<Option<Lsn>>,
 ) -> Result<Infallible> {
     let mut reply_due_at = Instant::now();
     loop {
@@ -142,7 +145,10 @@ pub(crate) async fn confirm(
             reply_due_at = Instant::now() + REPLY_INTERVAL;
         }
         let lsn = committed.borrow_and_update().lsn;
-        feedback.confirm(lsn, wants_reply).await?;
+        match limit.get() {
+            None => feedback.confirm(lsn, wants_reply).await?,
+            Some(limit) => feedback.confirm_as_no_standby(lsn.min(limit), lsn, wants_reply).await?,
+        }
 
         if let Ok(Err(_)) = timeout_at(reply_due_at, committed.changed()).await {
             // The sender has failed, and has the reason.

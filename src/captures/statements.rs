@@ -12,13 +12,13 @@ use crate::postgres::{identifier, literal};
 /// The prefix of the messages with which a capture marks places in the database's log.
 pub(crate) const MARK_PREFIX: &str = "vltava";
 
-/// Begins a transaction that reads `table`, and asks which transactions it sees, and where the log is.
+/// Begins a transaction that reads `table`, and asks which transactions it sees.
 ///
 /// The lock comes before the first query. A table that is rewritten after that would look empty.
 pub(crate) fn begin_reading(table: &Table) -> String {
     format!(
         "BEGIN ISOLATION LEVEL REPEATABLE READ; LOCK TABLE {} IN ACCESS SHARE MODE;
-         SELECT pg_current_snapshot(), pg_current_wal_insert_lsn()",
+         SELECT pg_current_snapshot()",
         table.as_source()
     )
 }
@@ -76,13 +76,16 @@ pub(crate) fn look_up(
     row_filter: Option<&str>,
 ) -> Option<String> {
     let table = &layout.table;
+    // A partition may log less than the whole rows that its table claims.
+    let has_only_key = table.identity.is_empty() && table.is_key_strict;
+    let identity = if has_only_key { &table.key } else { &table.identity };
     let mut values = Vec::new();
     let mut conditions = Vec::new();
     let mut used = Vec::new();
     for (index, (column, cell)) in table.columns.iter().zip(row).enumerate() {
         let name = identifier(&column.name);
         let is_wanted = *cell == Cell::Unchanged && layout.uses(index);
-        let is_identity = table.identity.contains(&column.name);
+        let is_identity = identity.contains(&column.name);
         if is_identity {
             conditions.push(format!("{name} = {}", literal(cell.text().ok()??)));
         }
@@ -125,7 +128,12 @@ pub(crate) fn key_texts(row: &Row, row_key: &[usize]) -> Result<Vec<String>> {
         .collect()
 }
 
-/// Writes a `mark` to the log, and asks for its position. The stream brings it when its transaction ends.
+/// Writes a `mark` to the log, and asks for a position between it and its commit. The stream brings the
+/// mark when its transaction ends.
+///
+/// The function's own result is not used, since on Aurora that may be no place in the log.
 pub(crate) fn emit_mark(mark: &str) -> String {
-    format!("SELECT pg_logical_emit_message(true, '{MARK_PREFIX}', '{mark}'::text)")
+    format!(
+        "SELECT pg_current_wal_insert_lsn() FROM pg_logical_emit_message(true, '{MARK_PREFIX}', '{mark}'::text)"
+    )
 }

@@ -4,8 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use crate::doubts::Doubt;
+use crate::events::layout::Layout;
 use crate::hidden::Hidden;
-use crate::postgres::catalog::{Column, Partitions, Published, Table};
+use crate::keys;
+use crate::mismatches::IsCopy;
+use crate::notes::{Notes, TopicNotes};
+use crate::postgres::catalog::{Column, Table};
+use crate::postgres::listing::Published;
 use crate::postgres::visibility::Visibility;
 use crate::postgres::{Lsn, Oid};
 use crate::settings::{Options, Snapshots};
@@ -32,8 +38,8 @@ pub(crate) struct TableState {
     pub(crate) snapshot: Option<Progress>,
     /// Set for a while after a table was read in one piece.
     pub(crate) copy: Option<WholeCopy>,
-    /// Why the topic may differ from the table.
-    pub(crate) doubt: Option<Doubt>,
+    /// The first of the table's doubts, if release 0.5.0 knows it. The [`Notes`] have all.
+    doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,17 +78,12 @@ pub(crate) struct WholeCopy {
     pub(crate) until: Lsn,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Doubt {
-    ChangedColumns,
-    DifferentRows,
-    DifferentTable,
-    MissedChanges,
-    MissingValue,
-    OlderRecords,
-    OtherTopic,
-    SkippedTruncation,
+impl Binding {
+    /// That of rows with this `layout`, whose topic has this `id`.
+    pub(crate) fn of(layout: &Layout, id: TopicId) -> Self {
+        let keyed = layout.key_form.is_some();
+        Self { name: layout.topic.clone(), id, key: layout.table.key.clone(), keyed }
+    }
 }
 
 impl TableState {
@@ -97,22 +98,6 @@ impl TableState {
     }
 }
 
-impl Doubt {
-    /// Continues a sentence that begins with the table's name.
-    pub(crate) const fn words(self) -> &'static str {
-        match self {
-            Self::ChangedColumns => "has other columns than when its older rows were written",
-            Self::DifferentRows => "differs from its topic, as a check has found",
-            Self::DifferentTable => "may differ from its Iceberg table, but not from its topic",
-            Self::MissedChanges => "may have had changes that the capture has missed",
-            Self::MissingValue => "has a placeholder for a large value",
-            Self::OlderRecords => "has begun in a topic that already had records",
-            Self::OtherTopic => "was renamed, or its topic was replaced",
-            Self::SkippedTruncation => "was truncated, and the settings leave that out",
-        }
-    }
-}
-
 /// The occasion on which the publication's tables are listed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occasion {
@@ -122,8 +107,8 @@ pub(crate) enum Occasion {
     Takeover,
     /// It begins anew after a gap, so all tables are repaired.
     Gap,
-    /// It runs. If the publication has all tables, the stream has each row of a new one.
-    Later { has_all_tables: bool },
+    /// It runs.
+    Later,
 }
 
 #[derive(Default)]
@@ -134,11 +119,11 @@ pub(crate) struct Tables {
     /// Those of them that stay out although the settings choose their names.
     pub(crate) withheld: BTreeSet<Oid>,
     pub(crate) hidden: Hidden,
-    /// The partitions of each partitioned table, as they were last listed.
-    partitions: BTreeMap<Oid, Partitions>,
-    unsaved_partitions: BTreeSet<Oid>,
+    pub(crate) notes: Notes,
     /// The tables whose states are not stored yet.
     unsaved: BTreeSet<Oid>,
+    /// The tables that are repaired only for new files, which a truncation may still explain.
+    mended_for_files: BTreeSet<Oid>,
     /// The tables with a snapshot, in the order in which they are read.
     pub(crate) unread: VecDeque<Oid>,
     /// Whether a snapshot has begun, or begun again, since the session last reset this.
@@ -146,12 +131,13 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(
-        states: BTreeMap<Oid, TableState>,
-        hidden: Hidden,
-        partitions: BTreeMap<Oid, Partitions>,
-    ) -> Self {
-        Self { states, hidden, partitions, ..Self::default() }
+    pub(crate) fn new(states: BTreeMap<Oid, TableState>, hidden: Hidden, notes: Notes) -> Self {
+        let doubts = Vec::from_iter(states.iter().filter_map(|(oid, it)| Some((*oid, it.doubt?))));
+        let mut tables = Self { states, hidden, notes, ..Self::default() };
+        for (oid, doubt) in doubts {
+            tables.doubt(oid, doubt);
+        }
+        tables
     }
 
     pub(crate) fn get(&self, oid: Oid) -> Option<&TableState> {
@@ -176,7 +162,7 @@ impl Tables {
     }
 
     pub(crate) fn has_unsaved(&self) -> bool {
-        !self.unsaved.is_empty() || !self.unsaved_partitions.is_empty() || self.hidden.has_unsaved()
+        !self.unsaved.is_empty() || self.notes.has_unsaved() || self.hidden.has_unsaved()
     }
 
     /// The states that have changed since the last call. A table that is gone has none.
@@ -184,42 +170,14 @@ impl Tables {
         std::mem::take(&mut self.unsaved).into_iter().map(|oid| (oid, self.states.get(&oid)))
     }
 
-    /// Like [`Self::take_unsaved`], for the partitions.
-    pub(crate) fn take_unsaved_partitions(
-        &mut self,
-    ) -> impl Iterator<Item = (Oid, Option<&Partitions>)> {
-        let unsaved = std::mem::take(&mut self.unsaved_partitions);
-        unsaved.into_iter().map(|oid| (oid, self.partitions.get(&oid)))
-    }
-
-    /// Notes the `partitions` of a table. Returns the former ones, if they are known and were others.
-    pub(crate) fn replace_partitions(
-        &mut self,
-        oid: Oid,
-        partitions: &Partitions,
-    ) -> Option<Partitions> {
-        if self.partitions.get(&oid) == Some(partitions) {
-            return None;
-        }
-        self.unsaved_partitions.insert(oid);
-        self.partitions.insert(oid, partitions.clone())
-    }
-
-    /// Returns whether the partitions of a table were known.
-    pub(crate) fn forget_partitions(&mut self, oid: Oid) -> bool {
-        let were_known = self.partitions.remove(&oid).is_some();
-        if were_known {
-            self.unsaved_partitions.insert(oid);
-        }
-        were_known
-    }
-
-    /// Takes a new `listing` of the publication, and begins the snapshots that it calls for.
+    /// Takes a new `listing` of the publication, and begins the snapshots that it calls for. The
+    /// stream has all rows of the tables that are `born_in_stream`.
     pub(crate) fn follow(
         &mut self,
         options: &Options,
         listing: Vec<Published>,
         occasion: Occasion,
+        born_in_stream: &BTreeSet<Oid>,
     ) {
         self.listed = listing.iter().map(|table| (table.oid, table.clone())).collect();
 
@@ -227,6 +185,7 @@ impl Tables {
         let mut keyless_topics = BTreeSet::new();
         if occasion == Occasion::Gap {
             self.unsaved.extend(self.states.keys());
+            self.notes.retain_tables(|_| false);
             let bindings = std::mem::take(&mut self.states).into_values().filter_map(|it| it.topic);
             keyless_topics.extend(bindings.filter(|it| !it.keyed).map(|it| it.name));
         }
@@ -235,22 +194,25 @@ impl Tables {
         );
         for oid in gone {
             self.states.remove(&oid);
-            self.forget_partitions(oid);
             self.unsaved.insert(oid);
         }
+        self.notes.retain_tables(|oid| self.states.get(&oid).is_some_and(|state| state.is_chosen));
 
         for table in &listing {
-            if self.follow_table(options, table, occasion) {
-                let is_keyless =
-                    keyless_topics.contains(&options.topics.name(&table.schema, &table.name));
-                self.forget_partitions(table.oid);
-                self.catch_up(options, table.oid, occasion, is_keyless);
+            if !self.follow_table(options, table, occasion) {
+                continue;
+            }
+            let topic = options.topics.name(&table.schema, &table.name);
+            let has_predecessor = self.notes.topics().contains_key(&topic);
+            if has_predecessor || !born_in_stream.contains(&table.oid) {
+                let was_keyless = keyless_topics.contains(&topic);
+                self.catch_up(options, table.oid, occasion, has_predecessor, was_keyless);
             }
         }
         self.sort_unread(options);
     }
 
-    /// Updates the state of a listed table. Returns whether its topic lacks rows of it now.
+    /// Updates the state of a listed table. Returns whether the capture begins to follow it.
     fn follow_table(&mut self, options: &Options, table: &Published, occasion: Occasion) -> bool {
         let is_chosen =
             options.chooses(&table.schema, &table.name) && !self.withheld.contains(&table.oid);
@@ -268,24 +230,42 @@ impl Tables {
             state.is_inherited = true;
             return false;
         }
-        let is_born_in_stream =
-            before.is_none() && occasion == Occasion::Later { has_all_tables: true };
-        is_chosen && !is_born_in_stream
+        is_chosen
     }
 
     /// Begins the snapshot of a table whose topic lacks rows, or notes why that cannot be done.
-    fn catch_up(&mut self, options: &Options, oid: Oid, occasion: Occasion, was_keyless: bool) {
-        let state = self.change(oid);
-        let was_written = state.has_records() || occasion == Occasion::Gap;
-        let is_keyless = was_keyless || state.topic.as_ref().is_some_and(|topic| !topic.keyed);
+    /// `has_predecessor` says whether the capture has written that topic, be it for another table.
+    fn catch_up(
+        &mut self,
+        options: &Options,
+        oid: Oid,
+        occasion: Occasion,
+        has_predecessor: bool,
+        was_keyless: bool,
+    ) {
+        let was_written = self.change(oid).has_records() || has_predecessor;
         let may_read = options.snapshots != Snapshots::Never || occasion == Occasion::Gap;
 
-        // Rows without a key would be there twice.
-        if may_read && !is_keyless {
-            self.begin_snapshot(oid, was_written);
-        } else if was_written {
-            state.doubt = Some(Doubt::MissedChanges);
+        if may_read && !was_keyless && self.can_read_again(options, oid) {
+            self.begin_snapshot(oid, was_written || occasion == Occasion::Gap);
+            if occasion == Occasion::Later {
+                self.notes.change(oid).is_late = true;
+            }
+        } else if was_written || occasion == Occasion::Gap {
+            self.doubt(oid, Doubt::MissedChanges);
         }
+    }
+
+    /// Whether a listed table can be read into its topic. Rows without a key would be there twice.
+    pub(crate) fn can_read_again(&self, options: &Options, oid: Oid) -> bool {
+        let Some(table) = self.listed.get(&oid) else { return false };
+        let notes = self.notes.topics().get(&options.topics.name(&table.schema, &table.name));
+        notes.is_none_or(|notes| notes.keyed)
+    }
+
+    /// Whether a `topic` has ever got records without a key.
+    pub(crate) fn was_keyless(&self, topic: &str) -> bool {
+        self.notes.topics().get(topic).is_some_and(|notes| notes.was_keyless)
     }
 
     /// Debezium reads tables in the order of `table.include.list`, and then of their names.
@@ -304,7 +284,8 @@ impl Tables {
         let state = self.change(oid);
         let was_unread =
             state.snapshot.replace(Progress { is_repair, ..Progress::default() }).is_some();
-        state.doubt = None;
+        self.change_doubts(oid, BTreeSet::clear);
+        self.mended_for_files.remove(&oid);
         if !was_unread {
             self.unread.push_back(oid);
         }
@@ -313,43 +294,137 @@ impl Tables {
 
     pub(crate) fn end_snapshot(&mut self, oid: Oid) {
         self.change(oid).snapshot = None;
+        if self.is_late(oid) {
+            self.notes.change(oid).is_late = false;
+        }
+        self.mended_for_files.remove(&oid);
+        if self.is_mending(oid) {
+            self.notes.change(oid).mending.clear();
+        }
         self.unread.retain(|other| *other != oid);
     }
 
     /// Repairs a table. If its records have no keys, nothing can replace them, and its doubt only ends.
-    pub(crate) fn repair(&mut self, oid: Oid) {
-        let state = self.change(oid);
-        state.doubt = None;
+    pub(crate) fn repair(&mut self, options: &Options, oid: Oid) {
         // Without the binding, a deleted topic is created again.
-        let is_keyless = state.topic.take().is_some_and(|topic| !topic.keyed);
-        if !is_keyless {
+        self.change(oid).topic = None;
+        self.notes.change(oid).mending.clear();
+        self.change_doubts(oid, BTreeSet::clear);
+        if self.can_read_again(options, oid) {
             self.begin_snapshot(oid, true);
         }
     }
 
-    /// Notes a reason why a topic may differ from its table, unless it has one already.
-    pub(crate) fn doubt(&mut self, oid: Oid, doubt: Doubt) {
-        if self.get(oid).is_some_and(|state| state.doubt.is_none()) {
-            self.change(oid).doubt = Some(doubt);
+    /// Repairs a table for its doubts, which are reported until that has ended.
+    pub(crate) fn mend(&mut self, oid: Oid) {
+        let is_for_files = self.progress(oid).is_none() && self.doubts(oid).eq([Doubt::Rewritten]);
+        let notes = self.notes.change(oid);
+        notes.mending.extend(&notes.doubts);
+        self.begin_snapshot(oid, true);
+        if is_for_files {
+            self.mended_for_files.insert(oid);
         }
+    }
+
+    fn is_late(&self, oid: Oid) -> bool {
+        self.notes.table(oid).is_some_and(|notes| notes.is_late)
+    }
+
+    pub(crate) fn is_mending(&self, oid: Oid) -> bool {
+        self.notes.table(oid).is_some_and(|notes| !notes.mending.is_empty())
+    }
+
+    pub(crate) fn doubts(&self, oid: Oid) -> impl Iterator<Item = Doubt> {
+        self.notes.table(oid).into_iter().flat_map(|notes| notes.doubts.iter().copied())
+    }
+
+    pub(crate) fn has_doubt(&self, oid: Oid, doubt: Doubt) -> bool {
+        self.doubts(oid).any(|other| other == doubt)
+    }
+
+    /// Notes a reason why a topic may differ from its table.
+    pub(crate) fn doubt(&mut self, oid: Oid, doubt: Doubt) {
+        if self.get(oid).is_some() && !self.has_doubt(oid, doubt) {
+            self.change_doubts(oid, |doubts| doubts.extend([doubt]));
+        }
+    }
+
+    fn change_doubts(&mut self, oid: Oid, change: impl FnOnce(&mut BTreeSet<Doubt>)) {
+        let mut doubts = BTreeSet::from_iter(self.doubts(oid));
+        change(&mut doubts);
+        if !doubts.iter().copied().eq(self.doubts(oid)) {
+            self.change(oid).doubt = doubts.first().copied().filter(|it| *it < Doubt::ChangedKey);
+            self.notes.change(oid).doubts = doubts;
+        }
+    }
+
+    /// Notes that the records of a table so far may be outdated. That is no `doubt` if the table's
+    /// snapshot can simply begin after the change.
+    pub(crate) fn note_change(&mut self, options: &Options, oid: Oid, doubt: Doubt) {
+        let Some(state) = self.get(oid) else { return };
+        let has_records = state.has_records();
+        match &state.snapshot {
+            Some(progress) if progress.after.is_none() && !progress.is_read => {
+                self.begin_snapshot(oid, progress.is_repair || has_records);
+                self.notes.change(oid).is_late = true;
+            }
+            None if !has_records && self.can_read_again(options, oid) => {
+                if options.snapshots != Snapshots::Never {
+                    self.begin_snapshot(oid, false);
+                    self.notes.change(oid).is_late = true;
+                } else if doubt == Doubt::MissedChanges {
+                    self.doubt(oid, doubt);
+                }
+            }
+            _ => self.doubt(oid, doubt),
+        }
+    }
+
+    /// Notes that the stream writes changes from before the beginning of a table's snapshot. If it may
+    /// lack the deletion of such a row, a sweep must follow.
+    pub(crate) fn note_earlier_changes(&mut self, oid: Oid) {
+        let is_unbegun = self.progress(oid).is_some_and(|progress| progress.after.is_none());
+        // The sweep would delete those records too.
+        let has_older_records = self.has_doubt(oid, Doubt::OlderRecords);
+        if self.is_late(oid)
+            && is_unbegun
+            && !has_older_records
+            && let Some(progress) = &mut self.change(oid).snapshot
+        {
+            progress.is_repair = true;
+        }
+    }
+
+    /// Notes that the transaction `xid` has truncated a table. A listing may have met its files first.
+    pub(crate) fn follow_truncation(&mut self, oid: Oid, xid: u32) {
+        let Some(definition) = self.notes.definition(oid) else { return };
+        if definition.storage.files.values().all(|file| file.writer == Some(xid)) {
+            self.change_doubts(oid, |doubts| doubts.retain(|doubt| *doubt != Doubt::Rewritten));
+            // The repair has read nothing yet, since it waits for the stream.
+            if self.mended_for_files.contains(&oid) {
+                self.end_snapshot(oid);
+            }
+        }
+        self.notes.change(oid).truncated_by = Some(xid);
     }
 
     /// Notes the `doubt` that a check has raised about a table, or that it has found the table equal.
     pub(crate) fn follow_check(&mut self, oid: Oid, doubt: Option<Doubt>) {
         // A repair that has begun since will mend the table. Other doubts name the cause, and so stay.
-        let is_open = |state: &TableState| {
-            state.snapshot.is_none()
-                && matches!(state.doubt, None | Some(Doubt::DifferentRows | Doubt::DifferentTable))
-        };
-        if self.get(oid).is_some_and(|state| is_open(state) && state.doubt != doubt) {
-            self.change(oid).doubt = doubt;
+        const OF_CHECKS: [Doubt; 3] =
+            [Doubt::DifferentRows, Doubt::DifferentTable, Doubt::LostValue];
+        if self.get(oid).is_some_and(|state| state.snapshot.is_none()) {
+            self.change_doubts(oid, |doubts| {
+                doubts.retain(|doubt| !OF_CHECKS.contains(doubt));
+                doubts.extend(doubt);
+            });
         }
     }
 
     /// Whether the rows that a snapshot reads may be in the table's topic already.
     pub(crate) fn is_read_again(&self, oid: Oid) -> bool {
         self.progress(oid).is_some_and(|progress| progress.is_repair)
-            || self.get(oid).is_some_and(|state| state.doubt == Some(Doubt::OlderRecords))
+            || self.has_doubt(oid, Doubt::OlderRecords)
     }
 
     /// Notes the topic that a table is written to. `has_records` says whether that had any when the
@@ -372,6 +447,77 @@ impl Tables {
             }
             _ => {}
         }
+    }
+
+    /// Notes that a table, given by its schema and its name, is written to the topic of `binding`.
+    pub(crate) fn note_topic(&mut self, table: (&str, &str), binding: &Binding) {
+        let notes = TopicNotes {
+            id: binding.id,
+            partitions: self.notes.topics().get(&binding.name).and_then(|notes| notes.partitions),
+            table: (table.0.to_owned(), table.1.to_owned()),
+            key: binding.key.clone(),
+            keyed: binding.keyed,
+            was_keyless: !binding.keyed || self.was_keyless(&binding.name),
+            is_dismissed: false,
+        };
+        self.notes.set_topic(&binding.name, notes);
+    }
+
+    /// Notes the topic with this `id`, if a connector has written the table of `layout` to it.
+    pub(crate) fn note_inherited(&mut self, layout: &Layout, id: TopicId) {
+        let table = &layout.table;
+        if self.get(table.oid).is_some_and(|state| state.is_inherited) {
+            self.note_topic((&table.schema, &table.name), &Binding::of(layout, id));
+        }
+    }
+
+    /// Brings the notes on topics up to date, before a new `listing` is followed. They lack those that
+    /// release 0.5.0 has written, or that `vltava undo` has brought back. `id_of` gives a topic's id.
+    pub(crate) fn follow_topics(
+        &mut self,
+        options: &Options,
+        listing: &[Published],
+        id_of: impl Fn(&str) -> Option<TopicId>,
+    ) {
+        self.notes.forget_deleted_topics(&id_of);
+        for Published { oid, schema, name, .. } in listing {
+            let Some(binding) = self.get(*oid).and_then(|state| state.topic.as_ref()) else {
+                continue;
+            };
+            if !self.notes.topics().contains_key(&binding.name)
+                && id_of(&binding.name) == Some(binding.id)
+                && options.topics.name(schema, name) == binding.name
+            {
+                self.note_topic((schema, name), &binding.clone());
+            }
+        }
+    }
+
+    /// The key with which a table, or its predecessor in the `topic`, was last written.
+    pub(crate) fn known_key(&self, oid: Oid, topic: &str) -> Option<&[String]> {
+        let of_topic = self.notes.topics().get(topic).map(|notes| notes.key.as_slice());
+        of_topic.or_else(|| Some(self.get(oid)?.topic.as_ref()?.key.as_slice()))
+    }
+
+    /// Gives a `table` of the catalog the key of its records.
+    pub(crate) fn choose_key(&self, options: &Options, table: &mut Table, is_copy: IsCopy<'_>) {
+        let topic = options.topics.name(&table.schema, &table.name);
+        let known = self.known_key(table.oid, &topic);
+        keys::choose(options, table, known, is_copy(&topic));
+    }
+
+    /// A `table` of the catalog with its key, with the names that hide its columns, and with only the
+    /// columns that a snapshot reads.
+    pub(crate) fn as_read(
+        &mut self,
+        options: &Options,
+        mut table: Table,
+        is_copy: IsCopy<'_>,
+    ) -> Table {
+        self.hidden.apply(options, &mut table);
+        self.choose_key(options, &mut table, is_copy);
+        let published = self.listed.get(&table.oid);
+        options.readable_part(table, published)
     }
 
     /// Notes that a table's topic has the new `id`, if it had one of the `former_ids`.
@@ -420,16 +566,17 @@ impl Tables {
             written.iter().any(|it| !state.columns.contains_key(&it.number) && is_filled(it));
         let has_altered =
             state.columns.iter().any(|(number, sum)| columns.get(number) != Some(sum));
-        let has_older_rows = state.has_records() && !state.columns.is_empty();
+        let has_older_rows = !state.columns.is_empty();
 
         self.change(table.oid).columns = columns;
         if has_older_rows && (has_filled || has_altered) {
-            self.doubt(table.oid, Doubt::ChangedColumns);
+            self.note_change(options, table.oid, Doubt::ChangedColumns);
         }
     }
 }
 
-fn column_checksum(column: &Column) -> u32 {
+/// Changes with the name and the type of a column.
+pub(crate) fn column_checksum(column: &Column) -> u32 {
     let Column { name, type_oid, modifier, .. } = column;
     let text = if TEXT_TYPES.contains(type_oid) {
         name.clone()
@@ -440,116 +587,4 @@ fn column_checksum(column: &Column) -> u32 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::options;
-
-    const RUNNING: Occasion = Occasion::Later { has_all_tables: false };
-
-    fn published(oid: Oid, name: &str) -> Published {
-        Published { oid, schema: "public".to_owned(), name: name.to_owned(), ..Default::default() }
-    }
-
-    fn binding(name: &str, keyed: bool) -> Binding {
-        Binding { name: format!("shop.public.{name}"), id: TopicId::ONE, key: Vec::new(), keyed }
-    }
-
-    /// The tables of a capture that has read `orders`, and `notes`, which has no key.
-    fn after_snapshot() -> Tables {
-        let mut tables = Tables::default();
-        tables.follow(
-            &options(&[]),
-            vec![published(1, "orders"), published(2, "notes")],
-            Occasion::Start,
-        );
-        assert_eq!(tables.unread, [2, 1]);
-        for (oid, name, keyed) in [(1, "orders", true), (2, "notes", false)] {
-            tables.bind(oid, binding(name, keyed), false);
-            tables.end_snapshot(oid);
-        }
-        tables
-    }
-
-    #[test]
-    fn a_table_that_joins_is_read_unless_the_stream_has_all_its_rows() {
-        let listing = || vec![published(1, "orders"), published(3, "later")];
-        let mut tables = after_snapshot();
-        tables.follow(&options(&[]), listing(), RUNNING);
-        assert_eq!(tables.unread, [3]);
-        assert!(!tables.progress(3).unwrap().is_repair);
-
-        let mut tables = after_snapshot();
-        tables.follow(&options(&[]), listing(), Occasion::Later { has_all_tables: true });
-        assert!(tables.unread.is_empty());
-    }
-
-    #[test]
-    fn a_table_that_was_left_out_for_a_while_is_repaired() {
-        let mut tables = after_snapshot();
-        let without_orders = options(&[("table.exclude.list", "public.orders")]);
-        tables.follow(&without_orders, vec![published(1, "orders")], RUNNING);
-        tables.follow(&options(&[]), vec![published(1, "orders")], RUNNING);
-        assert!(tables.progress(1).unwrap().is_repair);
-
-        let mut tables = after_snapshot();
-        tables.follow(
-            &options(&[]),
-            vec![Published { membership: 9, ..published(1, "orders") }],
-            RUNNING,
-        );
-        assert!(tables.progress(1).unwrap().is_repair);
-    }
-
-    #[test]
-    fn after_a_gap_rows_without_keys_are_not_written_again() {
-        let mut tables = after_snapshot();
-        tables.follow(
-            &options(&[]),
-            vec![published(11, "orders"), published(12, "notes")],
-            Occasion::Gap,
-        );
-        assert_eq!(tables.unread, [11]);
-        assert_eq!(tables.get(12).unwrap().doubt, Some(Doubt::MissedChanges));
-    }
-
-    #[test]
-    fn a_repair_begins_again_in_a_replaced_topic() {
-        let mut tables = after_snapshot();
-        tables.repair(1);
-        tables.bind(1, binding("orders", true), true);
-        tables.change(1).snapshot.as_mut().unwrap().sweep_from = Some(vec![7]);
-
-        tables.bind(1, Binding { id: TopicId::ZERO, ..binding("orders", true) }, false);
-        assert_eq!(tables.progress(1).unwrap().sweep_from, None);
-    }
-
-    #[test]
-    fn only_changes_of_columns_that_reach_older_rows_are_a_doubt() {
-        let column = |number, name: &str, type_oid, is_filled| Column {
-            number,
-            name: name.to_owned(),
-            type_oid,
-            is_filled,
-            ..Default::default()
-        };
-        let doubt_after = |columns: Vec<Column>| {
-            let mut tables = after_snapshot();
-            for columns in [vec![column(1, "note", 1043, false)], columns] {
-                tables.follow_columns(&options(&[]), &crate::testing::table("orders", columns));
-            }
-            tables.get(1).unwrap().doubt
-        };
-
-        assert_eq!(
-            doubt_after(vec![column(1, "note", 25, false), column(2, "new", 23, false)]),
-            None
-        );
-        let changed = Some(Doubt::ChangedColumns);
-        assert_eq!(
-            doubt_after(vec![column(1, "note", 1043, false), column(2, "new", 23, true)]),
-            changed
-        );
-        assert_eq!(doubt_after(vec![column(1, "renamed", 1043, false)]), changed);
-        assert_eq!(doubt_after(vec![column(2, "note", 1043, false)]), changed);
-    }
-}
+pub(crate) mod tests;

@@ -28,6 +28,9 @@ pub(crate) struct Inheritance {
 
 /// The position at which the stream begins, or the reason why `slot` cannot go on after `offset`.
 pub(crate) fn start_of(offset: &ConnectorOffset, slot: Option<&Slot>) -> Result<Lsn, String> {
+    if slot.is_some_and(|slot| slot.end_of_log < offset.lsn) {
+        return Err("the database's log ends before the connector's offset".to_owned());
+    }
     // The connector confirms no more than it has read. So a slot that is further has had another reader.
     check_slot(slot, offset.lsn.max(offset.commit_end.unwrap_or(0)))?;
     Ok(offset.commit_end.max(slot.and_then(|slot| slot.confirmed)).unwrap_or(0))
@@ -95,11 +98,15 @@ mod tests {
     #[test]
     fn a_slot_that_is_beyond_the_offset_cannot_be_taken_over() {
         let start = |offset, confirmed| {
-            start_of(&offset, Some(&Slot { confirmed: Some(confirmed), ..Slot::default() }))
+            let slot = Slot { confirmed: Some(confirmed), end_of_log: 300, ..Slot::default() };
+            start_of(&offset, Some(&slot))
         };
         assert_eq!(start(OFFSET, 150), Ok(200));
         assert_eq!(start(ConnectorOffset { commit_end: None, ..OFFSET }, 150), Ok(150));
         assert!(start(OFFSET, 251).unwrap_err().contains("is ahead"));
+        assert!(
+            start(ConnectorOffset { lsn: 301, ..OFFSET }, 150).unwrap_err().contains("ends before")
+        );
         assert!(start_of(&OFFSET, None).unwrap_err().contains("is gone"));
     }
 }

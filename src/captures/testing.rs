@@ -36,7 +36,7 @@ pub fn read_messages(bytes: &[u8]) -> usize {
         let fields = || Fields(message.fields.0.clone());
         let _ = fields().row();
         let _ = fields().failure();
-        events += usize::from(pgoutput::decode(fields()).is_ok());
+        events += usize::from(pgoutput::decode(fields(), None).is_ok());
     }
     events
 }
@@ -107,12 +107,10 @@ pub(crate) fn table(
         oid: 1,
         schema: "public".to_owned(),
         name: name.to_owned(),
-        is_partitioned: false,
-        ancestors: Vec::new(),
-        logs_whole_rows: false,
         identity: key.clone(),
         key,
         is_key_strict: true,
         columns,
+        ..Default::default()
     }
 }

@@ -40,6 +40,8 @@ pub(crate) enum Operation {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Event {
     pub(crate) operation: Operation,
+    /// Whether a snapshot has read the row, which then need not have changed.
+    pub(crate) is_read: bool,
     /// The position of the change in PostgreSQL's log. The events of other databases have none.
     pub(crate) position: Option<i64>,
 }
@@ -102,7 +104,7 @@ impl Envelope {
     /// Replaces the envelope in `value` by the row within it, and returns the rest of the event.
     pub(crate) fn open(&self, value: &mut Cell<'_>) -> Event {
         let Cell::Items(mut parts) = std::mem::replace(value, Cell::Null) else {
-            return Event { operation: Operation::Other, position: None };
+            return Event { operation: Operation::Other, is_read: false, position: None };
         };
         *value = std::mem::replace(&mut parts[self.after], Cell::Null);
 
@@ -118,7 +120,8 @@ impl Envelope {
             (Cell::Bytes(json), _) => position_in_json(json),
             _ => None,
         };
-        Event { operation, position }
+        let is_read = matches!(&parts[self.operation], Cell::Bytes(letter) if letter[..] == *b"r");
+        Event { operation, is_read, position }
     }
 }
 
@@ -148,6 +151,7 @@ impl<'a> BareEvent<'a> {
         let letter = self.op.as_deref().unwrap_or_default();
         Event {
             operation: Operation::new(letter.as_bytes(), self.after.is_some()),
+            is_read: letter == "r",
             position: self.source.and_then(|source| position_in_json(source.get().as_bytes())),
         }
     }

@@ -21,9 +21,11 @@
 //! * Each file is named after the sequence number of the writers' last commit, and only their next commit may add it.
 //!   A file with an earlier number that no snapshot has can never be needed.
 //! * A file is deleted only from the table's own folder, and after all snapshots that could have it were searched.
-//! * Every committed record becomes a row. One that fits no columns keeps its bytes, with the reason.
+//! * Every committed record becomes a row, unless it was erased. One that fits no columns keeps its bytes, with the
+//!   reason.
 //! * In a table of last values, a commit also deletes each earlier row of its keys, and all rows from before a
 //!   `truncation`. Where the writer cannot tell what is right, it keeps the row and notes why in the `mark`.
+//!   Such a note ends by itself only once no row is `outdated`.
 //! * The leader of a partition masks the records before the writer gets them (`requests::api::tables`).
 
 pub mod actor;
@@ -45,6 +47,7 @@ mod mark;
 mod merge;
 mod naming;
 mod orders;
+mod outdated;
 mod reader;
 mod refill;
 mod retention;

@@ -62,6 +62,9 @@ pub(crate) struct Mark {
     /// In a table of last values: the reasons why it may differ from its source, with `; ` between them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stale: Option<String>,
+    /// While a table is filled again for a new mask: the next offsets that it had before.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) refill_ends: BTreeMap<PartitionId, Offset>,
 }
 
 impl Mark {
@@ -71,6 +74,20 @@ impl Mark {
             None => self.stale = Some(why.to_owned()),
             Some(reasons) if reasons.contains(why) || reasons.len() >= STALE_BYTES_MAX => {}
             Some(reasons) => *reasons += &format!("; {why}"),
+        }
+    }
+
+    pub(crate) fn stale_reasons(&self) -> impl Iterator<Item = &str> {
+        self.stale.iter().flat_map(|reasons| reasons.split("; "))
+    }
+
+    /// Removes the reasons that `has_ended` accepts.
+    pub(crate) fn end_stale(&mut self, has_ended: impl Fn(&str) -> bool) {
+        // A full list may lack further reasons, and only an operator can judge those.
+        if self.stale.as_ref().is_some_and(|reasons| reasons.len() < STALE_BYTES_MAX) {
+            let left =
+                Vec::from_iter(self.stale_reasons().filter(|why| !has_ended(why))).join("; ");
+            self.stale = (!left.is_empty()).then_some(left);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::iceberg::metadata::Properties;
 use crate::retention::{self, DAYS, GC_ENABLED};
 use crate::table::{ENCRYPTION, MERGE_ENABLED, Table};
 use crate::writer::moment;
-use vltava_protocol::tables::{Entry, Order, Task};
+use vltava_protocol::tables::{Entry, Order, SUCCEEDS, Task};
 use vltava_requests::api::context::Context;
 
 /// The time after which an erasure begins no further file in one step.
@@ -89,7 +89,7 @@ impl Job {
 
 /// Whether an operator is not allowed to set the property `name`.
 pub(crate) fn is_fixed(name: &str) -> bool {
-    (name.starts_with("vltava.") && ![DAYS, MERGE_ENABLED].contains(&name))
+    (name.starts_with("vltava.") && ![DAYS, MERGE_ENABLED, SUCCEEDS].contains(&name))
         || ["", "format-version", ENCRYPTION].contains(&name)
 }
 

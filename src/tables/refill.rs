@@ -7,13 +7,15 @@ use crate::Result;
 use crate::catalog::Entries;
 use crate::columns::splits::COLUMNS_CHANGED_AT;
 use crate::commit::{Change, Moment};
-use crate::erasure::ERASED_AT;
+use crate::erasure::has_unnoted_erasure;
 use crate::mark::{Kind, Mark};
+use crate::outdated::OUTDATED_ROWS;
 use crate::retention::{DAYS, GC_ENABLED};
 use crate::rows::key_form::KEY_FORM;
 use crate::shown::SHOWN;
 use crate::table::Table;
 use crate::truncation::TRUNCATION;
+use vltava_protocol::types::Offset;
 
 impl<E: Entries> Table<'_, E> {
     /// Whether a topic that has never deleted a record would give this table the same rows again.
@@ -24,7 +26,7 @@ impl<E: Entries> Table<'_, E> {
             || (is_topic_compacted && mark.kind != Kind::Last);
         // Such rows would come back.
         let has_removed_rows =
-            [ERASED_AT, DAYS].iter().any(|name| metadata.properties.contains_key(*name));
+            has_unnoted_erasure(&metadata.properties) || metadata.properties.contains_key(DAYS);
         !has_lost_records && !has_removed_rows && !metadata.is_off(GC_ENABLED)
     }
 
@@ -36,7 +38,13 @@ impl<E: Entries> Table<'_, E> {
             return Ok(());
         }
 
+        let mut refill_ends = self.mark.refill_ends.clone();
+        for (partition, position) in &self.mark.positions {
+            let end = refill_ends.entry(*partition).or_default();
+            *end = position.offset.max(*end);
+        }
         let mark = Mark {
+            refill_ends,
             folder: self.mark.folder.clone(),
             sequence: self.mark.sequence,
             expired: self.metadata.last_sequence_number,
@@ -53,7 +61,7 @@ impl<E: Entries> Table<'_, E> {
             change.manifests.push(manifest.manifest_path);
         }
         change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
-        for name in [TRUNCATION, KEY_FORM, COLUMNS_CHANGED_AT, SHOWN] {
+        for name in [TRUNCATION, KEY_FORM, COLUMNS_CHANGED_AT, OUTDATED_ROWS, SHOWN] {
             if self.metadata.properties.contains_key(name) {
                 change.properties.insert(name.to_owned(), String::new());
             }
@@ -66,6 +74,19 @@ impl<E: Entries> Table<'_, E> {
 }
 
 impl Mark {
+    /// How many of the offsets that the table had before it was emptied it still lacks.
+    pub(crate) fn offsets_to_refill(&self) -> Offset {
+        let next = |number| self.positions.get(number).map_or(0, |position| position.offset);
+        self.refill_ends.iter().map(|(number, end)| (end - next(number)).max(0)).sum()
+    }
+
+    /// Ends a refill that has reached its offsets, or `has_read_all` of a topic that has lost some.
+    pub(crate) fn follow_refill(&mut self, has_read_all: bool) {
+        if has_read_all || self.offsets_to_refill() == 0 {
+            self.refill_ends.clear();
+        }
+    }
+
     /// One of the `masked_tags` whose fields some rows have in clear.
     pub(crate) fn unmasked_tag<'a>(&self, masked_tags: &'a BTreeSet<String>) -> Option<&'a String> {
         let masked = self.masked.as_ref()?;

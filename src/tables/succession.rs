@@ -5,12 +5,12 @@
 
 use crate::Result;
 use crate::catalog::{Catalog, Entries};
-use crate::erasure::ERASED_AT;
+use crate::erasure::has_unnoted_erasure;
 use crate::folder::Folder;
 use crate::iceberg::metadata::{Metadata, Properties};
 use crate::orders::is_fixed;
 use vltava_protocol::json::encode;
-use vltava_protocol::tables::Entry;
+use vltava_protocol::tables::{ERASED_ROWS_RETURN, Entry};
 use vltava_protocol::types::TopicId;
 
 impl<E: Entries> Catalog<E> {
@@ -29,9 +29,8 @@ impl<E: Entries> Catalog<E> {
         };
 
         let mut report = String::new();
-        if properties.contains_key(ERASED_AT) {
-            report += "Rows were erased from it. A new table gets them again, if the topic still \
-                       has their records.\n";
+        if has_unnoted_erasure(&properties) {
+            report += &format!("{ERASED_ROWS_RETURN}\n");
         }
         // Properties such as `write.data.path` name the places of the dropped table's files.
         properties.retain(|name, _| !is_fixed(name) && !name.ends_with(".path"));

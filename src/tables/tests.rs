@@ -10,6 +10,7 @@ use crate::catalog::{Catalog, Entries};
 use crate::columns::layout::Layout;
 use crate::columns::plan::Plan;
 use crate::commit::{Change, Moment};
+use crate::erasure::Erasure;
 use crate::iceberg::manifest::read_list;
 use crate::mark::{Kind, Position};
 use crate::retention::{DAYS, expiry_times};
@@ -20,9 +21,10 @@ use vltava_client::consumer::Chunk;
 use vltava_objects::lake::Lake;
 use vltava_objects::object_store::Memory;
 use vltava_protocol::clock::Clock;
+use vltava_protocol::extensions::header::REPAIR;
 use vltava_protocol::tables::Entry;
 use vltava_protocol::types::{Millis, Offset, TopicId, TopicPartition};
-use vltava_protocol::wire::records::BatchBuilder;
+use vltava_protocol::wire::records::{BatchBuilder, RecordHeader};
 use vltava_schemas::typed::{Cell, Member, Scalar, Shape};
 use vltava_schemas::{Format, Schema, Strictness};
 
@@ -91,13 +93,51 @@ impl Site {
         }
         let chunk = Chunk::new(TopicPartition::new("t", 0), position.offset, batch.build());
         let mut rows = Rows::new(table.layout.clone(), table.mark.kind, None, self.now.get());
+        rows.erased = table.read_erased(&[]).await.unwrap();
         assert_eq!(rows.add(&chunk, Offset::MAX, position).unwrap(), None);
+        mark.follow_refill(false);
         let mut file = rows.file.unwrap();
         let mut upload = None;
         table.folder.upload(&mut upload, mark.sequence, &mut file).await.unwrap();
         let added =
             vec![upload.unwrap().finish(file).await.unwrap().in_day(table.day(rows.written))];
         Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() }
+    }
+
+    /// Commits keys with their values to a table of last values. Returns the offsets of its rows.
+    async fn put(
+        &self,
+        table: &mut Open<'_>,
+        is_repair: bool,
+        records: &[(&str, &str)],
+    ) -> Vec<Offset> {
+        let mut mark = table.mark.clone();
+        let position = mark.positions.entry(0).or_default();
+        let mut batch = BatchBuilder::new().base_offset(position.offset);
+        let header = RecordHeader { key: REPAIR.as_bytes(), value: None };
+        for (key, value) in records {
+            let headers = is_repair.then_some(header);
+            batch.append_with_headers(
+                0,
+                Some(key.as_bytes()),
+                Some(value.as_bytes()),
+                headers.into_iter(),
+            );
+        }
+        let chunk = Chunk::new(TopicPartition::new("t", 0), position.offset, batch.build());
+        let mut rows = Rows::new(table.layout.clone(), Kind::Last, None, 0);
+        rows.erased = table.read_erased(&[]).await.unwrap();
+        assert_eq!(rows.add(&chunk, Offset::MAX, position).unwrap(), None);
+        let mut file = rows.file.unwrap();
+        let mut upload = None;
+        table.folder.upload(&mut upload, mark.sequence, &mut file).await.unwrap();
+        let added = vec![upload.unwrap().finish(file).await.unwrap().in_day(table.day(0))];
+        let mut change =
+            Change { operation: "append", mark, layout: rows.layout, added, ..table.no_change() };
+        table.delete_replaced(rows.keys, &mut change).await.unwrap();
+        table.commit(&change, self.moment()).await.unwrap();
+        let rows = read_table(&self.catalog.lake, &table.entry).await.unwrap();
+        Vec::from_iter(rows.iter().map(|(_, offset, _)| *offset))
     }
 
     /// Takes a turn in each of so many minutes.
@@ -176,8 +216,52 @@ async fn a_table_that_is_emptied_for_a_mask_keeps_no_file_and_fills_again() {
 
     site.turns(&mut table, 3, MINUTE).await;
     site.assert_has(3).await;
+    // A second mask during the refill must not lower its goal.
+    table.empty(site.moment()).await.unwrap();
+    site.turns(&mut table, 11, MINUTE).await;
+    assert_eq!(site.open().await.mark.offsets_to_refill(), RECORDS);
+    site.turns(&mut table, 1, MINUTE).await;
+    assert!(site.open().await.mark.refill_ends.is_empty());
     table.metadata.properties.insert(crate::erasure::ERASED_AT.to_owned(), "1".to_owned());
     assert!(!table.can_be_refilled(false));
+}
+
+#[tokio::test]
+async fn erased_rows_do_not_return_when_a_table_is_filled_again() {
+    let site = Site::new();
+    let mut table = site.open().await;
+    let began = site.now.get();
+    site.turns(&mut table, 2, HOUR).await;
+    let mut erasure = Erasure::new(&["value".to_owned()], &["4".to_owned()], false, true).unwrap();
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(3_600);
+    erasure.advance(&mut table, deadline, || site.moment()).await.unwrap().unwrap();
+    assert!(table.can_be_refilled(false));
+
+    // With other timestamps the records are others, as after an unclean election.
+    for (first_time, wanted) in [(began, &[0, 1, 2, 3, 5][..]), (began + HOUR, &[0, 1, 2, 3, 4, 5])]
+    {
+        table.empty(site.moment()).await.unwrap();
+        site.now.set(first_time);
+        site.turns(&mut table, 2, HOUR).await;
+        let rows = read_table(&site.catalog.lake, &table.entry).await.unwrap();
+        assert_eq!(Vec::from_iter(rows.iter().map(|(_, offset, _)| *offset)), wanted);
+    }
+}
+
+#[tokio::test]
+async fn only_a_real_change_gives_an_erased_key_a_row_again() {
+    let site = Site::new();
+    let mut table = Table::begin(&site.catalog, "t", Kind::Last, &[], 0).await.unwrap();
+    site.put(&mut table, false, &[("1", "ann"), ("2", "ann"), ("2", "bob")]).await;
+    let mut erasure =
+        Erasure::new(&["value".to_owned()], &["ann".to_owned()], false, true).unwrap();
+    let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(3_600);
+    erasure.advance(&mut table, deadline, || site.moment()).await.unwrap().unwrap();
+
+    assert_eq!(site.put(&mut table, true, &[("1", "ann"), ("2", "bob")]).await, [4]);
+    assert_eq!(site.put(&mut table, false, &[("1", "eve")]).await, [4, 5]);
+    assert_eq!(site.put(&mut table, true, &[("1", "eva")]).await, [4, 6]);
+    assert_eq!(table.mark.stale, None);
 }
 
 #[tokio::test]

@@ -20,9 +20,10 @@ use crate::catalog::Entries;
 use crate::columns::layout::Layout;
 use crate::columns::splits::COLUMNS_CHANGED_AT;
 use crate::commit::{Change, Moment};
-use crate::erasure::ERASED_AT;
+use crate::erasure::{ERASED_AT, Erased, has_unnoted_erasure};
 use crate::mark::{Kind, Mark};
 use crate::orders::{Job, pause};
+use crate::outdated::{OUTDATED_ROWS, Outdated};
 use crate::reader::Reader;
 use crate::retention::{DAYS, GC_ENABLED};
 use crate::rows::key_form::KEY_FORM;
@@ -40,8 +41,8 @@ use vltava_protocol::backoff::Backoff;
 use vltava_protocol::json::encode;
 use vltava_protocol::mirrors::link::SCHEMAS;
 use vltava_protocol::mirrors::state::Phase;
-use vltava_protocol::tables::{Task, Writing};
-use vltava_protocol::types::{Millis, PartitionId, TopicId};
+use vltava_protocol::tables::{SUCCEEDS, Task, Writing};
+use vltava_protocol::types::{Millis, Offset, PartitionId, TopicId};
 use vltava_registry::Progress;
 use vltava_requests::api::context::Context;
 use vltava_requests::api::masks::strategies;
@@ -55,6 +56,14 @@ const FAILING_MIN: Duration = Duration::from_secs(5);
 
 type Open<'a> = Table<'a, Arc<Context>>;
 
+/// The folder of a table, the next offset in each partition, and the time of the last erasure.
+type Place = (String, Vec<(PartitionId, Offset)>, Option<String>);
+
+fn place_of(table: &Open<'_>, mark: &Mark) -> Place {
+    let offsets = mark.positions.iter().map(|(number, position)| (*number, position.offset));
+    (mark.folder.clone(), offsets.collect(), table.metadata.properties.get(ERASED_AT).cloned())
+}
+
 #[derive(Default)]
 struct Writer {
     topic_id: TopicId,
@@ -64,6 +73,8 @@ struct Writer {
     last_seen: Option<(Mark, Option<Millis>)>,
     /// The mask with which the table's rows were last compared.
     mask: Option<Mask>,
+    /// What was erased as of the end of the last file, with the table's place then.
+    erased: Option<(Place, Erased)>,
     /// A file whose commit has failed, with the layout on which it was begun.
     pending: Option<(Change, Layout)>,
     /// Whether merging and expiry have not run yet, or did not run to their end the last time.
@@ -117,6 +128,7 @@ pub(crate) async fn run(shared: Rc<Shared>, topic_id: TopicId) {
                 writer.job.advance(&shared, &writer.name, &order).await;
                 // The order may have changed the table, so the next turn reads it again.
                 writer.last_seen = None;
+                writer.erased = None;
                 continue;
             }
             // An erasure fails if the table cannot catch up.
@@ -244,7 +256,10 @@ impl Writer {
             self.has_unread_records = !reader.is_done(&table.mark);
             self.update_report(context, &table, &reader);
 
-            upkeep_outcome = self.run_upkeep(shared, &mut table).await;
+            if !self.has_unread_records && reader.failure.is_none() {
+                upkeep_outcome = table.follow_outdated_rows(moment(context)).await;
+            }
+            upkeep_outcome = upkeep_outcome.and(self.run_upkeep(shared, &mut table).await);
             self.update_report(context, &table, &reader);
         }
 
@@ -303,7 +318,10 @@ impl Writer {
         } else {
             None
         };
-        let due = table.expiry_due(retention_ms(context)).into_iter().chain(midnight).min();
+        let end_of_report = table.outdated().map(Outdated::reported_until);
+        let end_of_report = end_of_report.filter(|time| *time > moment(context).now);
+        let due = [table.expiry_due(retention_ms(context)), midnight, end_of_report];
+        let due = due.into_iter().flatten().min();
         self.last_seen = Some((mark.clone(), due));
 
         self.report = Writing {
@@ -314,6 +332,7 @@ impl Writer {
             missed: mark.missed,
             diverged: mark.diverged,
             masked: mark.masked.clone(),
+            succeeds: table.metadata.properties.get(SUCCEEDS).cloned(),
             ..self.report.clone()
         };
         self.publish(context);
@@ -382,10 +401,12 @@ impl Writer {
             .get_or_insert(partitions_in_table.unwrap_or(topic.partitions.len() as PartitionId));
         let mut rows = Rows::new(table.layout.clone(), mark.kind, schemas, moment(context).now);
         rows.truncation = table.truncation()?;
+        rows.ages.outdated = table.outdated();
         rows.key_form.text = table.metadata.properties.get(KEY_FORM).cloned();
         rows.columns_changed_at =
             table.metadata.properties.get(COLUMNS_CHANGED_AT).and_then(|text| text.parse().ok());
-        rows.has_had_erasure = table.metadata.properties.contains_key(ERASED_AT);
+        rows.erased = self.take_erased(table, image, topic).await?;
+        rows.erased.lacks_keys |= has_unnoted_erasure(&table.metadata.properties);
         // Check once that the leaders' logs still have the history that the table has.
         reader.verify(&mut mark, &mut self.verified, context.clock.now()).await;
 
@@ -415,6 +436,9 @@ impl Writer {
             }
         }
 
+        self.erased = Some((place_of(table, &mark), rows.erased));
+        let has_read_all = reader.is_done(&mark) && reader.failure.is_none();
+        mark.follow_refill(has_read_all);
         mark.rejected.add(rows.rejected, context.clock.now());
         let mut added = Vec::new();
         if let Some((upload, file)) = upload.zip(rows.file) {
@@ -439,9 +463,28 @@ impl Writer {
             if let Some(time) = rows.columns_changed_at {
                 change.properties.insert(COLUMNS_CHANGED_AT.to_owned(), time.to_string());
             }
+            change
+                .properties
+                .extend(rows.ages.outdated.map(|it| (OUTDATED_ROWS.to_owned(), encode(&it))));
             table.delete_replaced(rows.keys, &mut change).await?;
         }
         Ok(change)
+    }
+
+    /// Returns what was erased from `table`. The store is not asked while the table goes on where it was.
+    async fn take_erased(
+        &mut self,
+        table: &Open<'_>,
+        image: &Image,
+        topic: &TopicImage,
+    ) -> Result<Erased> {
+        match self.erased.take() {
+            Some((place, erased)) if place == place_of(table, &table.mark) => Ok(erased),
+            _ => {
+                let former_ids = undo::former_ids(image, &topic.name, topic.id);
+                table.read_erased(&former_ids).await
+            }
+        }
     }
 
     /// Marks a table of last values as stale if it may have missed a tombstone. The deleted row

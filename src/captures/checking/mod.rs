@@ -22,18 +22,20 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use self::table::Outcome;
 use crate::destination::Destination;
-use crate::failure::Result;
+use crate::doubts::{Doubt, Flaw};
+use crate::failure::{Failure, Result};
 use crate::hidden::Hidden;
+use crate::mismatches::{self, Mismatch};
 use crate::position;
 use crate::postgres::Oid;
-use crate::postgres::catalog::Published;
 use crate::postgres::connection::Connection;
+use crate::postgres::listing::{Publication, Published};
 use crate::postgres::login::Purpose;
 use crate::runner::Job;
 use crate::sender::Committed;
 use crate::settings::Options;
-use crate::tables::Doubt;
-use vltava_protocol::captures::{Check, Order};
+use crate::tables::Tables;
+use vltava_protocol::captures::{Check, Order, Phase};
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 
@@ -63,7 +65,7 @@ struct Checker<'a> {
     destination: Destination,
     committed: watch::Receiver<Committed>,
     /// A copy of what the session has stored.
-    hidden: Hidden,
+    tables: Tables,
     /// No further row or record is read before this time.
     rested_at: Instant,
 }
@@ -79,6 +81,7 @@ pub(crate) async fn run(
 ) -> Infallible {
     let mut order =
         job.capture.check.as_ref().filter(|order| Some(&order.id) != last_order.as_ref());
+    let checked_at = checked_at.or((!options.checks_at_once).then(|| job.now()));
     let mut due_at =
         options.check_interval_ms.map(|ms| checked_at.map_or(0, |at| at.saturating_add(ms)));
 
@@ -94,7 +97,7 @@ pub(crate) async fn run(
             options,
             destination: Destination::new(&job.context, &job.name, &job.capture),
             committed: committed.clone(),
-            hidden: Hidden::default(),
+            tables: Tables::default(),
             rested_at: Instant::now(),
         };
         let finished = Box::pin(checker.check(order)).await;
@@ -123,16 +126,24 @@ impl Checker<'_> {
         finished.check.began_at = self.job.now();
 
         match listed {
-            Ok(mut tables) => {
-                for name in
-                    names.iter().filter(|name| tables.iter().all(|it| it.full_name() != **name))
-                {
-                    finished
-                        .check
-                        .failures
-                        .push(format!("{}: the capture has no such table", OnOneLine(name)));
+            Ok((mut tables, mut flawed)) => {
+                for name in names {
+                    let is_known = tables.iter().any(|table| table.full_name() == *name)
+                        || flawed.iter().any(|mismatch| mismatch.name == *name);
+                    if !is_known {
+                        let why = format!("{}: the capture has no such table", OnOneLine(name));
+                        finished.check.failures.push(why);
+                    }
                 }
-                tables.retain(|table| names.is_empty() || names.contains(&table.full_name()));
+                let is_meant = |name: &String| names.is_empty() || names.contains(name);
+                tables.retain(|table| is_meant(&table.full_name()));
+                flawed.retain(|mismatch| is_meant(&mismatch.name));
+
+                for Mismatch { oid, name, flaw, .. } in flawed.iter().take(REPORTED_MAX) {
+                    let why = flaw.map_or("", Flaw::words);
+                    finished.check.skipped.push(format!("{}: it {why}", OnOneLine(name)));
+                    tables.retain(|table| Some(table.oid) != *oid);
+                }
                 self.check_tables(&tables, &mut finished).await;
             }
             Err(failure) => finished.check.failures.push(format!("all tables: {failure}")),
@@ -144,27 +155,44 @@ impl Checker<'_> {
     }
 
     /// Waits until no snapshot is under way, and returns the tables that the capture has by then.
-    async fn tables_to_check(&mut self) -> Result<Vec<Published>> {
+    /// Also returns those that have no copy to compare.
+    async fn tables_to_check(&mut self) -> Result<(Vec<Published>, Vec<Mismatch>)> {
         // The session's first commit has the snapshots of a new order to repair.
         let _ = self.committed.wait_for(|committed| committed.parcels > 0).await;
 
-        let states = loop {
-            if self.job.report.lock().unread_tables == 0 {
+        self.tables = loop {
+            // The snapshot of a table that is in trouble may never end.
+            if self.job.report.lock().phase != Phase::Snapshot {
                 let stored = position::load(&mut self.destination, &self.job.capture).await?;
-                if stored.tables.values().all(|state| state.snapshot.is_none()) {
-                    self.hidden = Hidden::new(stored.hidden);
-                    break stored.tables;
+                let is_stuck = |oid: &Oid| self.job.troubles.lock().is_stuck(*oid);
+                if stored.tables.iter().all(|(oid, it)| it.snapshot.is_none() || is_stuck(oid)) {
+                    break Tables::new(stored.tables, Hidden::new(stored.hidden), stored.notes);
                 }
             }
             self.note_progress("waits for the end of the snapshot".to_owned());
             sleep(PAUSE).await;
         };
 
-        let mut tables = self.connect().await?.published_tables(&self.options.publication).await?;
+        let mut database = self.connect().await?;
+        let (publication, mut tables) = self.list(&mut database).await?;
         // A table that the session has yet to notice has no rows in its topic, and that is no fault.
-        tables.retain(|table| states.get(&table.oid).is_some_and(|state| state.follows(table)));
+        tables.retain(|table| self.tables.get(table.oid).is_some_and(|state| state.follows(table)));
         tables.sort_by_cached_key(Published::full_name);
-        Ok(tables)
+        self.tables.listed = tables.iter().map(|table| (table.oid, table.clone())).collect();
+
+        let is_copy = |topic: &str| self.destination.as_copy(topic);
+        let mut flawed = mismatches::find(self.options, &self.tables, &publication, &is_copy);
+        flawed.retain(|it| it.flaw.is_some_and(|flaw| flaw == Flaw::Gone || flaw.bars_repair()));
+        Ok((tables, flawed))
+    }
+
+    /// The publication, and its tables.
+    async fn list(&self, database: &mut Connection) -> Result<(Publication, Vec<Published>)> {
+        let name = &self.options.publication;
+        let missing = || Failure::Refused(format!("the database has no publication {name}"));
+        let publication = database.publication(name).await?.ok_or_else(missing)?;
+        let tables = database.tables_of(&publication).await?;
+        Ok((publication, tables))
     }
 
     async fn check_tables(&mut self, tables: &[Published], finished: &mut Finished) {
@@ -180,11 +208,9 @@ impl Checker<'_> {
                     check.rows += comparison.rows;
                     check.changing += comparison.changing;
                     check.unproven += comparison.unproven;
-                    if comparison.has_masked_table {
-                        check
-                            .skipped
-                            .push(format!("{name}: its Iceberg table, which has masked keys"));
-                    }
+                    check
+                        .skipped
+                        .extend(comparison.left_out.iter().map(|it| format!("{name}: {it}")));
                     check.findings.append(&mut comparison.findings);
                     check
                         .failures
@@ -205,6 +231,9 @@ impl Checker<'_> {
         kept: &mut Option<Connection>,
         table: &Published,
     ) -> Result<Outcome> {
+        if self.tables.progress(table.oid).is_some() {
+            return Err(Failure::Refused("its snapshot cannot go on".to_owned()));
+        }
         let mut database = match kept.take() {
             Some(database) => database,
             None => self.connect().await?,

@@ -10,19 +10,20 @@ use tokio::time::{Instant, sleep};
 use super::verdict::{Circumstances, Facts, Record, Sighting, Verdict};
 use super::{Checker, MARK, PAUSE};
 use crate::destination::{Scan, Topic};
+use crate::doubts::Doubt;
 use crate::events::fingerprints::{Content, Fingerprints};
 use crate::events::layout::Layout;
 use crate::events::unwrap::Deletions;
 use crate::failure::{Failure, Result};
 use crate::outbox::{PREFIX_HEADER, is_foreign};
-use crate::postgres::catalog::{Published, Table, Types};
+use crate::postgres::catalog::{Table, Types};
 use crate::postgres::connection::{Connection, unexpected_answer};
+use crate::postgres::listing::Published;
 use crate::postgres::parse_lsn;
 use crate::postgres::wire::Row;
 use crate::settings::Options;
 use crate::spill::{Id, Spill};
 use crate::statements;
-use crate::tables::Doubt;
 use vltava_client::consumer::Chunk;
 use vltava_client::partitioner::partition_of;
 use vltava_protocol::captures::{Difference, DifferingRow, Finding};
@@ -61,8 +62,10 @@ pub(super) struct Comparison {
     pub(super) findings: Vec<Finding>,
     /// Why the Iceberg table was not compared, although there is one.
     pub(super) table_failure: Option<String>,
-    /// Whether the Iceberg table was left out because its rows cannot be matched with the database's.
-    pub(super) has_masked_table: bool,
+    /// What else was not compared, with the reason.
+    pub(super) left_out: Vec<String>,
+    /// Whether a row has a value that its record cannot hold.
+    has_lost_value: bool,
 }
 
 /// A check of a table that is under way.
@@ -99,6 +102,7 @@ impl Comparison {
         match self.findings.first() {
             Some(Finding { iceberg_table: None, .. }) => Some(Some(Doubt::DifferentRows)),
             Some(_) => Some(Some(Doubt::DifferentTable)),
+            None if self.has_lost_value => Some(Some(Doubt::LostValue)),
             None => (self.unproven == 0 && self.table_failure.is_none()).then_some(None),
         }
     }
@@ -111,10 +115,11 @@ pub(super) async fn check(
 ) -> Result<Outcome> {
     let options = checker.options;
     let described = database.table(published.oid).await?.ok_or_else(changed_meanwhile)?;
-    let mut with_names = described.clone();
-    checker.hidden.apply(options, &mut with_names);
-    let mut table = options.readable_part(with_names, published.column_list.as_ref());
+    let is_copy = |topic: &str| checker.destination.as_copy(topic);
+    let mut table = checker.tables.as_read(options, described.clone(), &is_copy);
     // The records of changes lack these.
+    let has_generated =
+        table.columns.iter().any(|it| it.is_generated && options.writes(&table, it));
     table.columns.retain(|column| !column.is_generated);
     let types = database.types(table.columns.iter().map(|column| column.type_oid)).await?;
     let mut layout = Layout::new(options, table, &types)?;
@@ -127,7 +132,7 @@ pub(super) async fn check(
     };
     let Some(topic) = checker.destination.topic(&layout.topic) else {
         // A table that was created while the capture ran gets its topic with its first row.
-        let select = statements::select(&layout, published.row_filter.as_deref());
+        let select = statements::select(&layout, database.row_filter(published).await?.as_deref());
         if database.value(&format!("SELECT EXISTS ({select})")).await? == "f" {
             return Ok(Outcome::Compared(Comparison::default()));
         }
@@ -150,7 +155,22 @@ pub(super) async fn check(
         comparison: Comparison::default(),
     };
     check.run(published, &types).await?;
-    Ok(Outcome::Compared(check.comparison))
+
+    let mut comparison = check.comparison;
+    for column in &layout.omitted {
+        comparison
+            .left_out
+            .push(format!("the column {}, whose type is not known", OnOneLine(column)));
+    }
+    if has_generated {
+        comparison.left_out.push("its generated columns, which changes lack".to_owned());
+    }
+    if comparison.has_lost_value {
+        comparison
+            .left_out
+            .push("values that records cannot hold, such as a numeric NaN".to_owned());
+    }
+    Ok(Outcome::Compared(comparison))
 }
 
 fn leaves_changes_out(options: &Options) -> bool {
@@ -185,7 +205,7 @@ impl TableCheck<'_, '_> {
 
         // Either change would let rows change without a record in the topic that was read.
         if !self.comparison.findings.is_empty() {
-            let listed = self.database.published_tables(&self.checker.options.publication).await?;
+            let (_, listed) = self.checker.list(self.database).await?;
             let topic = self.checker.destination.topic(&self.layout.topic);
             if !listed.contains(published) || topic != Some(self.topic) {
                 return Err(changed_meanwhile());
@@ -231,7 +251,8 @@ impl TableCheck<'_, '_> {
     async fn read_database(&mut self, published: &Published, types: &Types) -> Result<()> {
         self.note_progress("reads the database");
         let layout = self.layout;
-        let select = statements::select(layout, published.row_filter.as_deref());
+        let select =
+            statements::select(layout, self.database.row_filter(published).await?.as_deref());
         if layout.row_key.is_empty() {
             return self.read_rows(&select).await.map(drop);
         }
@@ -265,6 +286,7 @@ impl TableCheck<'_, '_> {
             let partition = partition_of(key, self.topic.partitions) as PartitionId;
             let sighting = fingerprint.map_or(Sighting::Incomparable, Sighting::InDatabase);
             self.sightings.push(partition, key, sighting)?;
+            self.comparison.has_lost_value |= self.layout.loses_value(&row);
             last_row = Some(row);
 
             self.comparison.rows += 1;
@@ -288,7 +310,7 @@ impl TableCheck<'_, '_> {
             return Ok(None);
         };
         if table.has_masked_keys() {
-            self.comparison.has_masked_table = true;
+            self.comparison.left_out.push("its Iceberg table, which has masked keys".to_owned());
             return Ok(None);
         }
 

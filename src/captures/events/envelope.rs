@@ -48,6 +48,16 @@ pub(crate) enum Operation<'a> {
     Truncate,
 }
 
+impl<'a> Operation<'a> {
+    /// The row after the operation, if there is one.
+    pub(crate) const fn new_row(self) -> Option<&'a [Cell]> {
+        match self {
+            Self::Read(row) | Self::Create(row) | Self::Update { new: row, .. } => Some(row),
+            Self::Delete(_) | Self::Truncate => None,
+        }
+    }
+}
+
 /// A record for the layout's topic.
 #[derive(Clone, Copy)]
 pub(crate) struct Record<'a> {
@@ -233,12 +243,14 @@ fn event_fields<'a>(
         None => format!(r#"[null,"{}"]"#, source.lsn),
     };
     let origin = source.origin.as_ref();
+    let is_filled = options.value_format.fills_source && options.unwrap.is_none();
+    let place = source.snapshot.or(is_filled.then_some("false"));
     let source = vec![
         Datum::Text(VERSION.into()),
         Datum::Text("postgresql".into()),
         Datum::Text(options.topics.prefix.as_str().into()),
         Datum::Int(source.micros / 1_000),
-        source.snapshot.map_or(Datum::Null, |place| Datum::Text(place.into())),
+        place.map_or(Datum::Null, |place| Datum::Text(place.into())),
         Datum::Text(options.database.name.as_str().into()),
         Datum::Text(sequence.into()),
         Datum::Int(source.micros),

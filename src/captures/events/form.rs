@@ -15,6 +15,8 @@ pub(crate) struct Format {
     pub(super) has_schemas: bool,
     /// Whether a null is written as its field's default, if that has one.
     pub(crate) replaces_nulls: bool,
+    /// Whether that holds for the fields that are no columns, such as `source.snapshot`.
+    pub(crate) fills_source: bool,
     /// Whether JSON has decimals as numbers, and not as their bytes in base64.
     pub(super) has_numeric_decimals: bool,
 }
@@ -47,13 +49,17 @@ impl Format {
         // the converter does not begin to replace nulls.
         let replacing = format!("{converter}.replace.null.with.default");
         let keeping = format!("{converter}.ignore.default.for.nullables");
-        let replaces_nulls = if is_avro {
+        let is_chosen = given.has(&replacing) || given.has(&keeping);
+        let fills_source = if is_avro {
             let in_json = given.flag(&replacing, true);
             !given.flag(&keeping, !in_json)
         } else {
             let in_avro = !given.flag(&keeping, false);
             given.flag(&replacing, in_avro)
         };
+        // A column's default in place of its NULL is a wrong value, so a row gets it only by choice.
+        // A key keeps Debezium's bytes, which choose its partition.
+        let replaces_nulls = fills_source && (is_chosen || part == "key");
 
         if !is_avro {
             let decimals = [("BASE64", false), ("NUMERIC", true)];
@@ -61,6 +67,7 @@ impl Format {
                 is_avro,
                 has_schemas,
                 replaces_nulls,
+                fills_source,
                 has_numeric_decimals: given
                     .choice(&format!("{converter}.decimal.format"), &decimals),
             };
@@ -73,7 +80,7 @@ impl Format {
                  registry, and consumers must ask that."
             ));
         }
-        Self { is_avro, replaces_nulls, ..Self::default() }
+        Self { is_avro, replaces_nulls, fills_source, ..Self::default() }
     }
 }
 
@@ -92,6 +99,11 @@ impl Form {
     /// The schema that must be registered, if the form is Avro.
     pub(crate) fn avro_schema(&self) -> Option<String> {
         self.format.is_avro.then(|| avro::schema_text(&self.schema))
+    }
+
+    /// The schema, as far as the bytes of records depend on it.
+    pub(super) fn written_schema(&self) -> Vec<u8> {
+        self.avro_schema().map_or_else(|| self.prefix.clone(), String::into_bytes)
     }
 
     /// Sets the id that the registry has given to [`Self::avro_schema`].

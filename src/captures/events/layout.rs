@@ -11,9 +11,11 @@ use crate::postgres::catalog::{Column, Table, Types};
 use crate::postgres::wire::Cell;
 use crate::settings::Options;
 use crate::settings::names::{avro_full_name, avro_name};
+use crate::tables::column_checksum;
 use crate::values::schema::{Datum, Field, Schema, Shape};
 use crate::values::{Kind, Modes};
 use vltava_protocol::text::OnOneLine;
+use vltava_protocol::wire::records::checksum;
 
 pub(crate) struct Layout {
     /// The table, with a column for each cell of the rows.
@@ -114,27 +116,76 @@ impl Layout {
         self.values.iter().any(|output| row[output.index] == Cell::Unchanged)
     }
 
-    /// The name of a column of the key that updates and deletions would not tell.
-    pub(crate) fn key_outside_identity(&self) -> Option<&str> {
+    /// The columns that are written.
+    pub(crate) fn written_columns(&self) -> impl Iterator<Item = &Column> {
+        self.values.iter().map(|output| &self.table.columns[output.index])
+    }
+
+    fn key_columns(&self) -> impl Iterator<Item = &Column> {
+        self.keys.iter().map(|output| &self.table.columns[output.index])
+    }
+
+    /// Whether the records have the table's key, and not one that the settings have chosen.
+    pub(crate) fn has_key_of_table(&self) -> bool {
+        !self.keys.is_empty() && self.key_columns().map(|column| &column.name).eq(&self.table.key)
+    }
+
+    /// Changes if the same row may get a key with other bytes. `None` if the records have no key.
+    pub(crate) fn key_checksum(&self) -> Option<u32> {
+        let mut bytes = self.key_form.as_ref()?.written_schema();
+        bytes.extend(self.key_columns().flat_map(|column| column_checksum(column).to_be_bytes()));
+        Some(checksum(&bytes))
+    }
+
+    /// Whether a record could not hold a value of `row`.
+    pub(crate) fn loses_value(&self, row: &[Cell]) -> bool {
+        self.has_value(row, Kind::may_lose, Kind::loses)
+    }
+
+    /// Whether `row` has a label that its enum lacks, as the catalog has described that.
+    pub(crate) fn has_unknown_label(&self, row: &[Cell]) -> bool {
+        self.has_value(row, Kind::has_labels, Kind::lacks_label)
+    }
+
+    /// Whether a value of `row` passes `test`. Most kinds are not worth a look at their texts.
+    fn has_value(
+        &self,
+        row: &[Cell],
+        is_worth_look: impl Fn(&Kind) -> bool,
+        test: impl Fn(&Kind, &str) -> bool,
+    ) -> bool {
+        self.values.iter().filter(|output| is_worth_look(&output.kind)).any(|output| {
+            row[output.index].text().ok().flatten().is_some_and(|text| test(&output.kind, text))
+        })
+    }
+
+    /// The name of a column of the key that the updates and deletions of `table` would not tell. That
+    /// is the layout's table, or one of its partitions.
+    pub(crate) fn key_outside_identity_of(&self, table: &Table) -> Option<&str> {
         // Without any identity, PostgreSQL publishes no update and no deletion at all.
-        if self.table.logs_whole_rows || !self.table.has_identity() {
+        if table.logs_whole_rows || !table.has_identity() {
             return None;
         }
-        let mut names = self.keys.iter().map(|output| &self.table.columns[output.index].name);
-        names.find(|name| !self.table.identity.contains(name)).map(String::as_str)
+        let mut names = self.key_columns().map(|column| &column.name);
+        names.find(|name| !table.identity.contains(name)).map(String::as_str)
     }
 
     /// The key of `row`, which has a cell for each column.
     pub(super) fn key<'a>(&self, row: &'a [Cell], age: Age) -> Result<Datum<'a>, Misfit> {
         if age == Age::Old
-            && let Some(name) = self.key_outside_identity()
+            && let Some(name) = self.key_outside_identity_of(&self.table)
         {
             let index = self.table.columns.iter().position(|column| column.name == name);
             return Err(Misfit::MissingKey(index.unwrap_or(0)));
         }
 
+        // A partition may log less of its old rows than its table claims.
+        let may_be_partial = age == Age::Old && self.table.is_partitioned;
         let convert = |output: &Output| match &row[output.index] {
             Cell::Unchanged => Err(Misfit::MissingKey(output.index)),
+            Cell::Null if may_be_partial && !output.field.schema.is_optional => {
+                Err(Misfit::MissingKey(output.index))
+            }
             // No value may stand in for a part of a key, so it is converted like that of a new row.
             cell => output.convert(cell, Age::New),
         };
@@ -173,11 +224,11 @@ impl Layout {
         let (Misfit::Null(index) | Misfit::Unreadable(index) | Misfit::MissingKey(index)) = misfit;
         let column = full_name(&self.table, &self.table.columns[*index]);
         match misfit {
-            Misfit::MissingKey(_) => Failure::Gap(format!(
+            Misfit::MissingKey(_) => Failure::Table(format!(
                 "a change does not tell its key, since {column} is not in the replica identity. Give \
-                 the table REPLICA IDENTITY FULL, and exclude it until the capture has caught up"
+                 the table REPLICA IDENTITY FULL"
             )),
-            _ => Failure::Refused(format!(
+            _ => Failure::Table(format!(
                 "a value of {column} cannot be converted. Exclude that column"
             )),
         }
@@ -203,7 +254,7 @@ impl Output {
         let mask = options.masks.of_column(&names, length);
         if let Some(mask) = &mask {
             schema = mask.schema(schema).ok_or_else(|| {
-                Failure::Refused(format!(
+                Failure::Table(format!(
                     "{name} cannot be masked, since it is no text. Exclude it instead"
                 ))
             })?;
@@ -260,7 +311,7 @@ fn check_names(table: &Table, values: &[Output], added_fields: &[Field]) -> Resu
     let mut names = BTreeSet::new();
     let mut fields = values.iter().map(|output| &output.field).chain(added_fields);
     match fields.find(|field| !names.insert(&field.name)) {
-        Some(second) => Err(Failure::Refused(format!(
+        Some(second) => Err(Failure::Table(format!(
             "the records of {} would have two fields {}. Exclude or rename one",
             OnOneLine(&table.full_name()),
             second.name
@@ -285,7 +336,7 @@ fn key_outputs(options: &Options, table: &Table, values: &[Output]) -> Result<Ve
     // Debezium would write a hidden column into the key all the same.
     let find = |name: &String| {
         in_clear(table, values, name).cloned().ok_or_else(|| {
-            Failure::Refused(format!(
+            Failure::Table(format!(
                 "{}.{name} is in the table's key, but is excluded, masked, generated or of an unknown \
                  type. Choose another key with message.key.columns",
                 table.full_name()

@@ -77,7 +77,7 @@ impl Unwrap {
         ];
         Self {
             deletions: given.choice(&format!("{prefix}delete.tombstone.handling.mode"), &modes),
-            replaces_nulls: given.flag(&format!("{prefix}replace.null.with.default"), true),
+            replaces_nulls: given.flag(&format!("{prefix}replace.null.with.default"), false),
             fields: read_additions(given, &format!("{prefix}add.fields")),
             headers: read_additions(given, &format!("{prefix}add.headers")),
         }

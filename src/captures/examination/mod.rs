@@ -4,6 +4,8 @@
 //! `server` looks at the database as a whole, and `tables` at the chosen tables. For a `takeover`, it
 //! also compares the records that a connector has written with those that the capture would.
 
+mod hosts;
+mod identity;
 mod server;
 mod tables;
 mod takeover;
@@ -14,8 +16,8 @@ use tokio::time::timeout;
 
 use crate::destination::{Destination, try_create};
 use crate::failure::{Failure, Result};
-use crate::postgres::catalog::Published;
 use crate::postgres::connection::Connection;
+use crate::postgres::listing::Published;
 use crate::postgres::login::{self, Purpose};
 use crate::settings::Options;
 use vltava_controller::internal_topics;
@@ -31,8 +33,10 @@ use vltava_requests::api::context::Answering;
 const TIME_MAX: Duration = Duration::from_secs(25);
 /// The name under which the database shows the connections.
 const APPLICATION: &str = "vltava examination";
-/// The most obstacles, and the most notes. The first ones usually explain the others.
-const LINES_MAX: usize = 30;
+/// The most obstacles. The first ones usually explain the others.
+const OBSTACLES_MAX: usize = 30;
+/// The most notes. They name all that is left out, so there is room for each table.
+const NOTES_MAX: usize = 10_000;
 /// The most bytes of SQL. The message of an error has fewer than 32,768.
 const SQL_BYTES_MAX: usize = 16_000;
 const TOPICS_IN_REQUEST: usize = 100;
@@ -105,17 +109,6 @@ async fn look(candidate: &Candidate, found: &mut Examination) -> Result<()> {
         .find(|(_, other)| other.id == candidate.capture.id)
         .map(|(_, capture)| capture.settings);
     let former = stored.as_ref().and_then(|settings| Options::read(settings).ok());
-    // A capture that has always written such tables can still be altered.
-    let was_open =
-        former.as_ref().zip(stored).and_then(|(it, settings)| it.open_choice_of_nulls(&settings));
-    if let Some(key) = options.open_choice_of_nulls(&candidate.capture.settings)
-        && was_open.as_ref() != Some(&key)
-    {
-        found.obstacles.push(format!(
-            "The Iceberg tables would have a column's default where the database has NULL. Set \
-             {key} to false for an exact copy, or to true for Debezium's records."
-        ));
-    }
     let mut examiner = Examiner {
         options: &options,
         former,
@@ -127,9 +120,8 @@ async fn look(candidate: &Candidate, found: &mut Examination) -> Result<()> {
     let takeover = candidate.capture.takeover.filter(|_| candidate.is_new);
     let needs_slot = candidate.is_new && takeover.is_none();
     let Some(server) = examiner.look_at_server(needs_slot).await? else { return Ok(()) };
-    examiner.look_at_tables(&server).await?;
-
     let mut destination = Destination::new(&candidate.context, "examination", &candidate.capture);
+    examiner.look_at_tables(&server, &destination).await?;
     examiner.look_at_topics(&destination).await?;
     if let Some(offset) = takeover
         && examiner.found.obstacles.is_empty()
@@ -190,9 +182,10 @@ fn sentence(text: &str) -> String {
 
 /// Limits the size of the answer. The database has chosen many of its words, so none may begin a line.
 fn shorten(found: &mut Examination) {
-    for lines in [&mut found.obstacles, &mut found.notes] {
-        let more = lines.len().saturating_sub(LINES_MAX);
-        lines.truncate(LINES_MAX);
+    for (lines, lines_max) in [(&mut found.obstacles, OBSTACLES_MAX), (&mut found.notes, NOTES_MAX)]
+    {
+        let more = lines.len().saturating_sub(lines_max);
+        lines.truncate(lines_max);
         for line in lines.iter_mut() {
             *line = OnOneLine(line).to_string().chars().take(400).collect();
         }

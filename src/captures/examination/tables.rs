@@ -4,18 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
+use super::identity::{Family, Publishing};
 use super::server::Server;
 use super::{Examiner, sentence};
+use crate::destination::Destination;
 use crate::events::layout::Layout;
 use crate::failure::Result;
 use crate::hidden::Hidden;
+use crate::keys;
 use crate::postgres::Oid;
-use crate::postgres::catalog::{Published, TABLES_IN_QUERY, Table, Types};
+use crate::postgres::catalog::{TABLES_IN_QUERY, Table, Types};
+use crate::postgres::listing::{Publication, Published};
 use crate::settings::names::{Expression, Patterns};
 use crate::settings::{Options, Snapshots, unmatched_refusal};
+use vltava_protocol::advice::Sql;
 
 /// Each table has a topic, and a state in the memory of the capture's broker.
 const TABLES_MAX: usize = 5_000;
+/// The most notes with advice that can be ignored.
+const ADVICE_MAX: usize = 10;
 
 /// A table of the database, and what the capture's user may do with it.
 #[derive(Deserialize)]
@@ -23,21 +30,26 @@ struct Candidate {
     oid: Oid,
     schema: String,
     name: String,
-    /// The names of the schema and of the table, quoted where SQL needs that.
-    quoted_schema: String,
-    quoted: String,
     /// The partitioned table at the top if this is a partition, and else the table itself.
     root: Oid,
     is_logged: bool,
+    /// Whether tables inherit from it. A statement that names it means those too.
+    has_heirs: bool,
     may_use_schema: bool,
     may_read: bool,
     has_row_security: bool,
 }
 
+impl Candidate {
+    fn in_sql(&self) -> String {
+        Sql::Table(&self.schema, &self.name).to_string()
+    }
+}
+
 const CANDIDATES: &str = "
     SELECT c.oid::int8, n.nspname AS schema, c.relname AS name,
-           quote_ident(n.nspname) AS quoted_schema, format('%I.%I', n.nspname, c.relname) AS quoted,
            coalesce(pg_partition_root(c.oid)::oid, c.oid)::int8 AS root, c.relpersistence = 'p' AS is_logged,
+           c.relkind = 'r' AND c.relhassubclass AS has_heirs,
            has_schema_privilege(n.oid, 'USAGE') AS may_use_schema,
            has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS has_row_security
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -45,20 +57,77 @@ const CANDIDATES: &str = "
       AND n.nspname NOT IN ('pg_catalog', 'information_schema')
     ORDER BY n.nspname, c.relname";
 
+/// What all publications of the database have in common.
+#[derive(Default, Deserialize)]
+struct Publications {
+    /// The tables of which one has a list of columns. A partition counts as the table at its top.
+    with_column_lists: BTreeSet<Oid>,
+    /// These two are those of [`Publishing`].
+    minds_generated: bool,
+    all_have_generated: bool,
+}
+
+// `to_jsonb` gives null for the columns that earlier versions lack.
+const PUBLICATIONS: &str = "
+    SELECT ARRAY(SELECT coalesce(pg_partition_root(prrelid)::oid, prrelid)::int8 FROM pg_publication_rel member
+                 WHERE to_jsonb(member)->>'prattrs' IS NOT NULL) AS with_column_lists,
+           current_setting('server_version_num')::int >= 180000 AS minds_generated,
+           NOT EXISTS (SELECT FROM pg_publication p
+                       WHERE to_jsonb(p)->>'pubgencols' IS DISTINCT FROM 's') AS all_have_generated";
+
 /// What the look at one table after the other collects.
 #[derive(Default)]
 struct Survey {
     /// Whether the chosen tables must be in the publication. Otherwise the publication chooses.
     must_publish: bool,
+    publication: Option<Publication>,
+    publications: Publications,
     published: BTreeMap<Oid, Published>,
-    /// The quoted names of the tables that the publication lacks.
+    /// The tables that the publication lacks, as a statement names them.
     unpublished: Vec<String>,
+    /// The schemas and the names of the chosen partitioned tables that it lacks, or has only as partitions.
+    unpublished_roots: BTreeSet<(String, String)>,
+    /// Whether an unpublished table needs the generated columns to be published.
+    needs_generated: bool,
+    /// The notes that come last.
+    advice: Vec<String>,
     /// The table of each topic.
     topics: BTreeMap<String, String>,
 }
 
+impl Survey {
+    fn publishing(&self, table: &Candidate) -> Publishing {
+        let own = self.publication.as_ref();
+        Publishing {
+            has_column_list: self.publications.with_column_lists.contains(&table.root),
+            minds_generated: self.publications.minds_generated,
+            may_have_generated: own.is_none_or(|own| own.has_generated_columns),
+            all_have_generated: own.is_some() && self.publications.all_have_generated,
+        }
+    }
+
+    /// Whether the publication has partitions of `table` under their own names.
+    fn has_partitions_of(&self, table: &Table) -> bool {
+        let is_table =
+            |(schema, name): &(String, String)| *schema == table.schema && *name == table.name;
+        table.is_partitioned && self.published.values().any(|it| it.roots.iter().any(is_table))
+    }
+
+    /// Whether the publication has a partition as a part of a table above it.
+    fn has_as_part(&self, partition: &Candidate) -> bool {
+        let has_file = |table: &Published| table.files.contains_key(&partition.oid);
+        partition.root != partition.oid
+            && (self.published.contains_key(&partition.root)
+                || self.published.values().any(has_file))
+    }
+}
+
 impl Examiner<'_> {
-    pub(super) async fn look_at_tables(&mut self, server: &Server) -> Result<()> {
+    pub(super) async fn look_at_tables(
+        &mut self,
+        server: &Server,
+        destination: &Destination,
+    ) -> Result<()> {
         let name = &self.options.publication;
         let publication = self.database.publication(name).await?;
         if publication.as_ref().is_some_and(|publication| !publication.has_all_operations) {
@@ -67,9 +136,14 @@ impl Examiner<'_> {
                 .push(format!("The publication {name} leaves some kinds of changes out."));
         }
 
-        let published = self.database.published_tables(name).await?;
+        let published = match &publication {
+            Some(publication) => self.database.tables_of(publication).await?,
+            None => Vec::new(),
+        };
         let mut survey = Survey {
             must_publish: publication.is_none() || self.options.tables.included.is_some(),
+            publication,
+            publications: self.database.select_one(PUBLICATIONS).await?,
             published: published.into_iter().map(|table| (table.oid, table)).collect(),
             ..Survey::default()
         };
@@ -90,21 +164,21 @@ impl Examiner<'_> {
             let types = self.database.types(BTreeSet::from_iter(type_oids)).await?;
             for table in &mut tables {
                 Hidden::default().apply(self.options, table);
+                let topic = self.options.topics.name(&table.schema, &table.name);
+                keys::choose(self.options, table, None, destination.as_copy(&topic));
                 if survey.published.contains_key(&table.oid) || table.has_identity() {
                     unmatched.retain(|expression| !has_column(table, expression));
                 }
             }
 
             for candidate in candidates {
-                if let Some(index) = tables.iter().position(|table| table.oid == candidate.oid) {
-                    self.look_at_table(
-                        server,
-                        &mut survey,
-                        candidate,
-                        tables.swap_remove(index),
-                        &types,
-                    );
-                }
+                let Some(table) = tables.iter().find(|it| it.oid == candidate.oid) else {
+                    continue;
+                };
+                let partitions = self.database.partitions(table).await?;
+                let publishing = survey.publishing(candidate);
+                let family = Family { table, partitions: &partitions, publishing };
+                self.look_at_table(server, &mut survey, candidate, family, &types);
             }
         }
 
@@ -113,7 +187,8 @@ impl Examiner<'_> {
         if survey.topics.is_empty() && self.found.obstacles.is_empty() {
             self.refuse_for_lack_of_tables();
         }
-        self.ask_for_publication(server, &survey, publication.is_some());
+        self.ask_for_publication(server, &survey);
+        self.give_advice(survey.advice);
         Ok(())
     }
 
@@ -148,8 +223,7 @@ impl Examiner<'_> {
         }
     }
 
-    /// Notes the expressions for included tables that match nothing. These notes come first, so that
-    /// they are never cut off.
+    /// Notes the expressions for included tables that match nothing. These notes come first.
     fn note_misspellings(&mut self, candidates: &[Candidate]) {
         let mut notes = Vec::new();
         let names = candidates.iter().map(|table| format!("{}.{}", table.schema, table.name));
@@ -200,29 +274,31 @@ impl Examiner<'_> {
         server: &Server,
         survey: &mut Survey,
         candidate: &Candidate,
-        table: Table,
+        family: Family<'_>,
         types: &Types,
     ) {
-        let name = &candidate.quoted;
-        let published = survey.published.get(&table.oid);
-        if published.is_none() && !self.can_be_published(candidate, &table) {
+        let name = &candidate.in_sql();
+        let published = survey.published.get(&candidate.oid).cloned();
+        if published.is_none() && !self.plan_publishing(survey, candidate, family) {
             return;
         }
-        if published.is_none() {
-            survey.unpublished.push(name.clone());
-        } else if !table.has_identity() {
+        if let Some(member) = family.without_identity() {
             self.found.notes.push(format!(
-                "{name} is published without a replica identity, so the database refuses its updates and \
-                 deletions. REPLICA IDENTITY FULL mends that."
+                "{} is published without a replica identity, so the database refuses its updates and \
+                 deletions. It needs a primary key that is not deferrable, as its replica identity.",
+                member.full_name()
             ));
         }
         if self.options.snapshots != Snapshots::Never {
             self.look_at_rights(server, candidate);
         }
 
-        let generated = Vec::from_iter(
-            table.columns.iter().filter(|it| it.is_generated).map(|it| it.name.as_str()),
-        );
+        let readable = self.options.readable_part(family.table.clone(), published.as_ref());
+        let is_streamed =
+            |name: &str| readable.columns.iter().any(|it| it.name == name && !it.is_generated);
+        let generated =
+            family.table.columns.iter().filter(|it| it.is_generated && !is_streamed(&it.name));
+        let generated = Vec::from_iter(generated.map(|it| it.name.as_str()));
         if !generated.is_empty() {
             let what = if self.options.reads_generated_columns {
                 "are only in snapshots"
@@ -234,67 +310,146 @@ impl Examiner<'_> {
                 .push(format!("The generated columns of {name} {what}: {}.", generated.join(", ")));
         }
 
-        self.published.extend(published.cloned());
-        let column_list = published.and_then(|published| published.column_list.as_ref());
-        match Layout::new(self.options, self.options.readable_part(table, column_list), types) {
-            Ok(layout) => self.look_at_layout(survey, name, &layout),
+        self.published.extend(published);
+        match Layout::new(self.options, readable, types) {
+            Ok(layout) => {
+                self.look_at_identity(survey, name, &layout, family);
+                self.look_at_layout(survey, name, &layout);
+            }
             Err(failure) => self.found.obstacles.push(sentence(&failure.to_string())),
         }
     }
 
-    /// Whether publishing a table does no harm. Otherwise notes why it is left out.
-    fn can_be_published(&mut self, candidate: &Candidate, table: &Table) -> bool {
-        let why = if !candidate.is_logged {
-            "it is not logged"
-        } else if !table.has_identity() {
-            "it has no primary key, so publishing it would make its updates fail. Give it one, or \
-             REPLICA IDENTITY FULL"
+    /// Notes what the publication needs for a table that it lacks. Returns `false` if that would do harm
+    /// or would not help, and then says why.
+    fn plan_publishing(
+        &mut self,
+        survey: &mut Survey,
+        candidate: &Candidate,
+        family: Family<'_>,
+    ) -> bool {
+        let name = &candidate.in_sql();
+        let table = family.table;
+        let why_not = if candidate.is_logged {
+            family.why_unpublishable()
         } else {
-            return true;
+            Some("it is not logged".to_owned())
         };
-        self.found.notes.push(format!("{} is left out, since {why}.", candidate.quoted));
-        false
+        if let Some(why) = why_not {
+            self.found.notes.push(format!("{name} is left out, since {why}."));
+            return false;
+        }
+
+        if survey.has_as_part(candidate) {
+            self.found.obstacles.push(format!(
+                "The publication has the changes of {name} as those of the table that it is a partition \
+                 of. Choose that table instead."
+            ));
+            return false;
+        }
+
+        if table.is_partitioned {
+            survey.unpublished_roots.insert((table.schema.clone(), table.name.clone()));
+        }
+        // A publication of all tables takes no further one, and has a partitioned one without partitions.
+        let has_all_tables = survey.publication.as_ref().is_some_and(|it| it.has_all_tables);
+        let is_via_root = survey.publication.as_ref().is_some_and(|it| it.is_via_root);
+        if !has_all_tables && (is_via_root || !survey.has_partitions_of(table)) {
+            let only = if candidate.has_heirs { "ONLY " } else { "" };
+            survey.unpublished.push(format!("{only}{name}"));
+        }
+        survey.needs_generated |= family.generated_in_identity().next().is_some();
+        true
     }
 
     fn look_at_rights(&mut self, server: &Server, candidate: &Candidate) {
-        let Candidate { quoted, quoted_schema, .. } = candidate;
-        let user = &server.user;
+        let table = candidate.in_sql();
+        let schema = Sql::Name(&candidate.schema);
+        let user = Sql::Name(&server.user);
         if !candidate.may_use_schema {
             self.require(
-                format!("The user {user} may not use the schema {quoted_schema}."),
-                format!("GRANT USAGE ON SCHEMA {quoted_schema} TO {user};"),
+                format!("The user {user} may not use the schema {schema}."),
+                format!("GRANT USAGE ON SCHEMA {schema} TO {user};"),
             );
         }
         if !candidate.may_read {
             self.require(
-                format!("The user {user} may not read {quoted}."),
-                format!("GRANT SELECT ON {quoted} TO {user};"),
+                format!("The user {user} may not read {table}."),
+                format!("GRANT SELECT ON {table} TO {user};"),
             );
         }
         if candidate.has_row_security {
             self.require(
-                format!("Row security would hide rows of {quoted} from the snapshot."),
+                format!("Row security would hide rows of {table} from the snapshot."),
                 format!("ALTER ROLE {user} BYPASSRLS;"),
             );
         }
     }
 
-    fn look_at_layout(&mut self, survey: &mut Survey, name: &str, layout: &Layout) {
-        let log_whole_rows = format!("ALTER TABLE {name} REPLICA IDENTITY FULL;");
-        let mut columns = layout.table.columns.iter().enumerate();
-        let has_large_values =
-            columns.any(|(index, column)| column.may_be_large && layout.uses(index));
-        if let Some(column) = layout.key_outside_identity() {
-            self.require(
-                format!("A deletion in {name} would not tell {column}, which is in the key."),
-                log_whole_rows,
-            );
-        } else if has_large_values && !layout.table.logs_whole_rows && layout.table.has_identity() {
-            self.found.notes.push(format!(
-                "An update of {name} leaves out unchanged values of over 2 KB. For a copy, the capture \
-                 looks them up. This spares it the queries: {log_whole_rows}"
-            ));
+    /// Asks for whole rows in the log where the records need them, unless that would do harm.
+    fn look_at_identity(
+        &mut self,
+        survey: &mut Survey,
+        name: &str,
+        layout: &Layout,
+        family: Family<'_>,
+    ) {
+        let table = family.table;
+        let why_not = family.why_not_whole_rows();
+        let mut members = family.partitions.iter().chain([table]);
+        if let Some(column) = members.find_map(|member| layout.key_outside_identity_of(member)) {
+            let obstacle =
+                format!("A deletion in {name} would not tell {column}, which is in the key.");
+            if let Some(why) = why_not {
+                self.found.obstacles.push(format!(
+                    "{obstacle} Logging whole rows would make its updates fail, since {why}. Choose the \
+                     columns of its replica identity with message.key.columns."
+                ));
+            } else {
+                let hint =
+                    if table.is_partitioned { " Each new partition needs the same." } else { "" };
+                self.found.obstacles.push(format!("{obstacle}{hint}"));
+                self.found.sql.extend(family.logging_whole_rows());
+            }
+            return;
         }
+
+        let has_large_values = layout.written_columns().any(|column| column.may_be_large);
+        if has_large_values && why_not.is_none() && table.has_identity() && !table.is_partitioned {
+            survey.advice.extend(family.logging_whole_rows().map(|sql| {
+                format!(
+                    "An update of {name} leaves out unchanged values of over 2 KB. For a copy, the capture \
+                     looks them up. This spares it the queries: {sql}"
+                )
+            }));
+        }
+    }
+
+    fn give_advice(&mut self, advice: Vec<String>) {
+        let more = advice.len().saturating_sub(ADVICE_MAX);
+        self.found.notes.extend(advice.into_iter().take(ADVICE_MAX));
+        if more > 0 {
+            self.found.notes.push(format!("The same holds for {more} more."));
+        }
+    }
+
+    /// Notes what keeps the records of a table from replacing each other as its rows do.
+    fn look_at_key(&mut self, name: &str, layout: &Layout) {
+        let table = &layout.table;
+        let what = if layout.key_form.is_none() && self.options.topics.makes_copy(&layout.topic) {
+            "has no key that tells all its rows apart, so its topic keeps each change, and is no copy"
+        } else if layout.has_key_of_table() && !table.is_key_strict {
+            "has a key that several rows can share, so a copy would have only one of them"
+        } else if layout.has_key_of_table() && table.is_key_deferrable {
+            "has a deferrable key, so a copy needs a repair after rows have exchanged their keys"
+        } else {
+            return;
+        };
+        self.found.notes.push(format!("{name} {what}."));
+    }
+
+    fn look_at_layout(&mut self, survey: &mut Survey, name: &str, layout: &Layout) {
+        self.look_at_key(name, layout);
         for column in &layout.omitted {
             self.found
                 .notes
@@ -314,8 +469,15 @@ impl Examiner<'_> {
 
     /// Asks for a publication of the chosen tables. One of all tables would make the updates of those
     /// without a key fail.
-    fn ask_for_publication(&mut self, server: &Server, survey: &Survey, exists: bool) {
-        let publication = &server.publication;
+    fn ask_for_publication(&mut self, server: &Server, survey: &Survey) {
+        let publication = Sql::Name(&server.publication);
+        let exists = survey.publication.is_some();
+        if survey.publication.as_ref().is_some_and(|publication| !publication.is_via_root) {
+            self.ask_for_roots(server, survey);
+        }
+
+        let generated =
+            if survey.needs_generated { ", publish_generated_columns = stored" } else { "" };
         for (index, names) in survey.unpublished.chunks(20).enumerate() {
             let names = names.join(", ");
             if exists || index > 0 {
@@ -326,9 +488,33 @@ impl Examiner<'_> {
             } else {
                 self.require(
                     format!("The database has no publication {publication}."),
-                    format!("CREATE PUBLICATION {publication} FOR TABLE {names} WITH (publish_via_partition_root);"),
+                    format!("CREATE PUBLICATION {publication} FOR TABLE {names} WITH (publish_via_partition_root{generated});"),
                 );
             }
+        }
+    }
+
+    /// Asks that the publication sends the changes of partitions under the names of the chosen
+    /// partitioned tables. That would also move those of any other partition to another topic.
+    fn ask_for_roots(&mut self, server: &Server, survey: &Survey) {
+        let publication = Sql::Name(&server.publication);
+        let Some((schema, name)) = survey.unpublished_roots.first() else { return };
+        let is_chosen = |table: &&Published| self.options.chooses(&table.schema, &table.name);
+        let has_chosen_partition =
+            survey.published.values().filter(is_chosen).any(|it| !it.roots.is_empty());
+
+        let obstacle = format!(
+            "The publication {publication} sends the changes of {schema}.{name} under the names of its partitions."
+        );
+        if !has_chosen_partition {
+            self.require(
+                format!("{obstacle} The statement below changes that for all its readers."),
+                format!("ALTER PUBLICATION {publication} SET (publish_via_partition_root = true);"),
+            );
+        } else if survey.unpublished.is_empty() {
+            self.found
+                .obstacles
+                .push(format!("{obstacle} Choose those instead, as for the other tables."));
         }
     }
 }

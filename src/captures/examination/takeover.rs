@@ -7,7 +7,7 @@ use crate::events::form::{Form, split_avro};
 use crate::events::layout::Layout;
 use crate::events::likeness::{Unlikeness, are_equivalent};
 use crate::failure::Result;
-use crate::postgres::catalog::Published;
+use crate::postgres::listing::Published;
 use crate::takeover;
 use vltava_client::partitioner::partition_of;
 use vltava_protocol::captures::ConnectorOffset;
@@ -35,6 +35,16 @@ impl Examiner<'_> {
             self.found.obstacles.push(format!("Somebody still reads the slot {name}."));
         } else if !is_rehearsal && let Err(why) = takeover::start_of(offset, Some(&slot)) {
             self.found.obstacles.push(format!("The connector cannot be taken over: {why}."));
+        }
+
+        let format = self.options.value_format;
+        if format.fills_source && !format.replaces_nulls {
+            self.found.notes.push(
+                "A NULL stays null, where Debezium writes the column's default unless its worker says \
+                 otherwise. If consumers need that default, add --set \
+                 value.converter.replace.null.with.default=true."
+                    .to_owned(),
+            );
         }
 
         let mut has_any_topic = false;
@@ -97,7 +107,7 @@ impl Examiner<'_> {
     /// The layouts of a table's records in a snapshot, and in the stream, which has no generated columns.
     async fn layouts_of(&mut self, published: &Published) -> Result<Vec<Layout>> {
         let Some(table) = self.database.table(published.oid).await? else { return Ok(Vec::new()) };
-        let in_snapshot = self.options.readable_part(table, published.column_list.as_ref());
+        let in_snapshot = self.options.readable_part(table, Some(published));
         let types = self.database.types(in_snapshot.columns.iter().map(|it| it.type_oid)).await?;
 
         let mut in_stream = in_snapshot.clone();

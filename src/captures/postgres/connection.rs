@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -25,6 +25,10 @@ pub(crate) struct Incoming {
     buffer: BytesMut,
     /// The limit of a message's size. It is low until the server has accepted the login.
     pub(super) bytes_max: usize,
+    /// How long [`Self::next`] waits for a byte.
+    pub(super) silence_max: Duration,
+    /// So many of the next bytes belong to a row that is too large.
+    bytes_to_skip: usize,
 }
 
 /// The way to the server.
@@ -42,16 +46,31 @@ pub(crate) fn silence() -> Failure {
 
 impl Incoming {
     pub(super) fn new(socket: ReadHalf, bytes_max: usize) -> Self {
-        Self { socket, buffer: BytesMut::new(), bytes_max }
+        Self {
+            socket,
+            buffer: BytesMut::new(),
+            bytes_max,
+            silence_max: SILENCE_MAX,
+            bytes_to_skip: 0,
+        }
     }
 
     /// The next message, if it has come whole. Notices and the server's reports of its settings
     /// are skipped.
     pub(super) fn buffered(&mut self) -> Result<Option<Message>> {
         loop {
-            let message = wire::cut(&mut self.buffer, self.bytes_max)?;
-            if message.as_ref().is_none_or(|message| !matches!(message.kind, b'N' | b'S' | b'A')) {
-                return Ok(message);
+            if self.bytes_to_skip > 0 {
+                let skipped = self.bytes_to_skip.min(self.buffer.len());
+                self.buffer.advance(skipped);
+                self.bytes_to_skip -= skipped;
+            }
+
+            let Some(message) = wire::cut(&mut self.buffer, self.bytes_max)? else {
+                return Ok(None);
+            };
+            self.bytes_to_skip = message.missing_bytes;
+            if !matches!(message.kind, b'N' | b'S' | b'A') {
+                return Ok(Some(message));
             }
         }
     }
@@ -73,15 +92,19 @@ impl Incoming {
             if let Some(message) = self.buffered()? {
                 return Ok(message);
             }
-            timeout(SILENCE_MAX, self.fill()).await.map_err(|_| silence())??;
+            timeout(self.silence_max, self.fill()).await.map_err(|_| silence())??;
         }
     }
 }
 
 impl Outgoing {
     pub(super) async fn send(&mut self, kind: Option<u8>, body: &[u8]) -> Result<()> {
+        self.send_frames(&wire::frame(kind, body)).await
+    }
+
+    pub(super) async fn send_frames(&mut self, frames: &[u8]) -> Result<()> {
         let sending = async {
-            self.0.write_all(&wire::frame(kind, body)).await?;
+            self.0.write_all(frames).await?;
             self.0.flush().await
         };
         Ok(timeout(SILENCE_MAX, sending).await.map_err(|_| silence())??)
@@ -95,11 +118,15 @@ impl Connection {
     }
 
     /// The next row of any of the statements; `None` when all have ended. After a
-    /// [`Failure::Database`] the connection takes the next query, unless the server has closed it.
+    /// [`Failure::Database`] or a [`Failure::Table`] the connection takes the next query, unless the
+    /// server has closed it.
     pub(crate) async fn next_row(&mut self) -> Result<Option<Row>> {
+        let mut is_too_large = false;
         loop {
             let mut message = self.incoming.next().await?;
             match message.kind {
+                b'D' if is_too_large || message.missing_bytes > 0 => is_too_large = true,
+                b'Z' if is_too_large => return Err(wire::row_too_large()),
                 b'D' => return message.fields.row().map(Some),
                 b'Z' => return Ok(None),
                 b'E' => {

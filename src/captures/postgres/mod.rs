@@ -1,8 +1,9 @@
 //! A client of PostgreSQL, with only what a capture needs.
 //!
 //! * `wire` cuts the server's messages, and `pgoutput` decodes those of logical replication. Both are pure.
-//! * `login` opens a `connection`, which runs queries. `replication` turns one into a stream of changes.
-//! * `catalog` describes tables and types, and `slot` the replication slot.
+//! * `login` opens a `connection`, which runs queries. `scram` is its part with the password.
+//! * `replication` turns a connection into a stream of changes, whose texts `alphabet` may translate.
+//! * `listing` has the tables of a publication, `catalog` describes tables and types, and `slot` the slot.
 //! * `visibility` tells which transactions a query has seen.
 //!
 //! All values travel as text, in the forms that `login` asks for. So a row of a query and a row of
@@ -14,11 +15,14 @@
 //!   each answer has a limit.
 //! * Each name and each value in a statement passes [`identifier`] or [`literal`].
 
+pub(crate) mod alphabet;
 pub(crate) mod catalog;
 pub(crate) mod connection;
+pub(crate) mod listing;
 pub(crate) mod login;
 pub(crate) mod pgoutput;
 pub(crate) mod replication;
+mod scram;
 pub(crate) mod slot;
 #[cfg(test)]
 mod tests;

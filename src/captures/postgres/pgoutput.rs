@@ -5,7 +5,9 @@
 //! `Relation`.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
+use super::alphabet::Alphabet;
 use super::wire::{Cell, Fields, Row};
 use super::{Lsn, Oid};
 use crate::failure::{Failure, Result};
@@ -37,6 +39,11 @@ pub(crate) enum Event {
     },
     Relation(Relation),
     Change(Change),
+    /// A change whose rows were too large to be read.
+    LargeChange {
+        lsn: Lsn,
+        table: Oid,
+    },
     Truncate {
         lsn: Lsn,
         tables: Vec<Oid>,
@@ -50,7 +57,8 @@ pub(crate) enum Event {
     Type,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Begin {
     /// The position at which the record of the commit begins.
     pub(crate) commit_lsn: Lsn,
@@ -92,22 +100,39 @@ pub(crate) struct Change {
     pub(crate) new: Option<Row>,
 }
 
-/// Decodes the body of a CopyData message of the stream.
-pub(crate) fn decode(mut fields: Fields) -> Result<Event> {
+/// Decodes the body of a CopyData message of the stream. Without an `alphabet`, its texts are UTF-8.
+pub(crate) fn decode(mut fields: Fields, alphabet: Option<&Alphabet>) -> Result<Event> {
     match fields.byte()? {
         b'k' => {
             let end = fields.long()?;
             let _sent_at = fields.long()?;
             Ok(Event::KeepAlive { end, wants_reply: fields.byte()? != 0 })
         }
-        b'w' => {
-            let lsn = fields.long()?;
-            let _end_of_log = fields.long()?;
-            let _sent_at = fields.long()?;
-            decode_output(lsn, fields)
-        }
+        b'w' => decode_output(output_lsn(&mut fields)?, fields, alphabet),
         _ => Err(unknown_kind()),
     }
+}
+
+/// Like [`decode`], for the beginning of a message that is too large.
+pub(super) fn decode_beginning(mut fields: Fields) -> Result<Event> {
+    if fields.byte()? != b'w' {
+        return Err(unknown_kind());
+    }
+    let lsn = output_lsn(&mut fields)?;
+    match fields.byte()? {
+        b'I' | b'U' | b'D' => Ok(Event::LargeChange { lsn, table: fields.int()? }),
+        // No mark of a capture is large.
+        b'M' => Ok(Event::Message { prefix: String::new(), content: Bytes::new() }),
+        _ => Err(unknown_kind()),
+    }
+}
+
+/// Reads what comes before the output of the plug-in, and returns the position of that in the log.
+fn output_lsn(fields: &mut Fields) -> Result<Lsn> {
+    let lsn = fields.long()?;
+    let _end_of_log = fields.long()?;
+    let _sent_at = fields.long()?;
+    Ok(lsn)
 }
 
 fn unknown_kind() -> Failure {
@@ -115,7 +140,7 @@ fn unknown_kind() -> Failure {
 }
 
 /// Decodes what the plug-in has written for the record of the log at `lsn`.
-fn decode_output(lsn: Lsn, mut fields: Fields) -> Result<Event> {
+fn decode_output(lsn: Lsn, mut fields: Fields, alphabet: Option<&Alphabet>) -> Result<Event> {
     Ok(match fields.byte()? {
         b'B' => Event::Begin(Begin {
             commit_lsn: fields.long()?,
@@ -127,10 +152,16 @@ fn decode_output(lsn: Lsn, mut fields: Fields) -> Result<Event> {
             let _commit_lsn = fields.long()?;
             Event::Commit { end: fields.long()? }
         }
-        b'O' => Event::Origin { lsn: fields.long()?, name: name(&mut fields)? },
-        b'R' => Event::Relation(relation(&mut fields)?),
+        b'O' => Event::Origin { lsn: fields.long()?, name: name(&mut fields, alphabet)? },
+        b'R' => Event::Relation(relation(&mut fields, alphabet)?),
         b'Y' => Event::Type,
-        kind @ (b'I' | b'U' | b'D') => Event::Change(change(kind, lsn, &mut fields)?),
+        kind @ (b'I' | b'U' | b'D') => {
+            let mut change = change(kind, lsn, &mut fields)?;
+            if let Some(alphabet) = alphabet {
+                translate(&mut change, alphabet);
+            }
+            Event::Change(change)
+        }
         b'T' => {
             let count = fields.int()?;
             let _options = fields.byte()?;
@@ -148,12 +179,23 @@ fn decode_output(lsn: Lsn, mut fields: Fields) -> Result<Event> {
     })
 }
 
-fn name(fields: &mut Fields) -> Result<String> {
-    let name = fields.string()?;
+fn translate(change: &mut Change, alphabet: &Alphabet) {
+    for cell in change.old.iter_mut().chain(&mut change.new).flatten() {
+        if let Cell::Text(text) = cell {
+            alphabet.translate(text);
+        }
+    }
+}
+
+fn name(fields: &mut Fields, alphabet: Option<&Alphabet>) -> Result<String> {
+    let mut name = fields.string_bytes()?;
+    if let Some(alphabet) = alphabet {
+        alphabet.translate(&mut name);
+    }
     if name.len() > NAME_BYTES_MAX {
         return Err(Failure::protocol("a name that is longer than PostgreSQL allows"));
     }
-    Ok(name)
+    Ok(String::from_utf8_lossy(&name).into_owned())
 }
 
 fn column_count(fields: &mut Fields) -> Result<u16> {
@@ -164,17 +206,17 @@ fn column_count(fields: &mut Fields) -> Result<u16> {
     Ok(count)
 }
 
-fn relation(fields: &mut Fields) -> Result<Relation> {
+fn relation(fields: &mut Fields, alphabet: Option<&Alphabet>) -> Result<Relation> {
     let oid = fields.int()?;
-    let schema = name(fields)?;
-    let table = name(fields)?;
+    let schema = name(fields, alphabet)?;
+    let table = name(fields, alphabet)?;
     let identity = fields.byte()?;
 
     let mut columns = Vec::new();
     for _ in 0..column_count(fields)? {
         columns.push(RelationColumn {
             is_identity: fields.byte()? & 1 != 0,
-            name: name(fields)?,
+            name: name(fields, alphabet)?,
             type_oid: fields.int()?,
             modifier: fields.int()? as i32,
         });
@@ -227,9 +269,10 @@ fn tuple(fields: &mut Fields) -> Result<Row> {
     Ok(row)
 }
 
-/// The body of the message that lets the server release its log before `confirmed`.
-pub(crate) fn status(confirmed: Lsn, wants_reply: bool) -> Vec<u8> {
-    let position = confirmed.to_be_bytes();
-    // The position is given as written, as flushed and as applied. The time is optional.
-    [b"r", &position[..], &position, &position, &[0; 8], &[u8::from(wants_reply)]].concat()
+/// The body of the message that tells the server up to where its log is written, flushed and applied.
+/// It releases the log that is flushed. A position of 0 says nothing.
+pub(crate) fn status(positions: [Lsn; 3], wants_reply: bool) -> Vec<u8> {
+    let positions = positions.map(Lsn::to_be_bytes).concat();
+    // The time is optional.
+    [b"r", &positions[..], &[0; 8], &[u8::from(wants_reply)]].concat()
 }

@@ -4,23 +4,28 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use super::alphabet::{Alphabet, Translation};
 use super::connection::Connection;
 use super::login::{self, Purpose};
 use super::pgoutput::{self, Change, Event};
-use super::wire::{Cell, Fields, frame};
+use super::wire::{Cell, Fields, MESSAGE_BYTES_MAX, frame};
 use super::{identifier, literal, lsn_text, parse_lsn};
 use crate::failure::Result;
 use crate::testing::options;
 
 const PASSWORD: &str = "a secret";
 
-/// What a server sends that lets everybody in.
+/// What a server sends that lets everybody in, and takes the settings of the session.
 fn welcome() -> Vec<u8> {
-    [frame(Some(b'R'), &[0; 4]), frame(Some(b'Z'), b"I")].concat()
+    [frame(Some(b'R'), &[0; 4]), frame(Some(b'Z'), b"I").repeat(2)].concat()
 }
 
 /// Connects to a server that sends `script`, whatever it is asked, and then waits for the client to leave.
 async fn connect(script: Vec<u8>, sslmode: &str) -> Result<Connection> {
+    connect_with(script, sslmode, "prefer").await
+}
+
+async fn connect_with(script: Vec<u8>, sslmode: &str, binding: &str) -> Result<Connection> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     actix_rt::spawn(async move {
@@ -34,6 +39,7 @@ async fn connect(script: Vec<u8>, sslmode: &str) -> Result<Connection> {
         ("database.port", &port),
         ("database.password", PASSWORD),
         ("database.sslmode", sslmode),
+        ("database.channel_binding", binding),
     ]);
     login::open(&options.database, Purpose::Queries, "test").await
 }
@@ -54,7 +60,7 @@ fn query_failure(answer: &[u8]) -> String {
 
 /// Decodes what the plug-in has written.
 fn decode(output: &[u8]) -> Result<Event> {
-    pgoutput::decode(Fields([&b"w"[..], &[0; 24], output].concat().into()))
+    pgoutput::decode(Fields([&b"w"[..], &[0; 24], output].concat().into()), None)
 }
 
 #[test]
@@ -141,4 +147,50 @@ fn quotes_are_doubled_and_positions_are_read_back() {
     assert_eq!(literal(r"it's \"), r"'it''s \'");
     assert_eq!(parse_lsn("16/B374D848"), Some(0x16_b374_d848));
     assert_eq!(lsn_text(0x16_b374_d848), "16/B374D848");
+}
+
+#[test]
+fn a_login_that_must_be_bound_takes_no_other_method() {
+    let md5 = frame(Some(b'R'), b"\0\0\0\x05salt");
+    let unbound = frame(Some(b'R'), b"\0\0\0\x0aSCRAM-SHA-256\0\0");
+    for script in [welcome(), md5, unbound] {
+        let outcome = actix_rt::System::new().block_on(connect_with(script, "disable", "require"));
+        let failure = outcome.err().expect("the login fails").to_string();
+        assert!(failure.starts_with("database.channel_binding is require"), "{failure}");
+    }
+}
+
+#[test]
+fn a_row_that_is_too_large_is_skipped_and_tells_its_table() {
+    let in_stream = |output: &[u8]| frame(Some(b'd'), &[&b"w"[..], &[0; 24], output].concat());
+    let large = [&b"I\0\0\0\x07N"[..], &vec![0; MESSAGE_BYTES_MAX]].concat();
+    let script = [welcome(), frame(Some(b'W'), b""), in_stream(&large), in_stream(b"Y")].concat();
+
+    let events = actix_rt::System::new().block_on(async {
+        let connection = connect(script, "disable").await.unwrap();
+        let (mut stream, _feedback) =
+            connection.replicate("slot", "all", 0, Translation::ByServer).await.unwrap();
+        let mut events = Vec::new();
+        while events.len() < 2 {
+            match stream.buffered().unwrap() {
+                Some(event) => events.push(event),
+                None => stream.fill().await.unwrap(),
+            }
+        }
+        events
+    });
+    assert_eq!(events, [Event::LargeChange { lsn: 0, table: 7 }, Event::Type]);
+}
+
+#[test]
+fn a_byte_that_is_no_letter_spoils_only_its_own_value() {
+    let alphabet = Alphabet(vec![Some("€".to_owned()), None]);
+    let output = b"I\0\0\0\x01N\0\x02t\0\0\0\x025\x80t\0\0\0\x01\x81";
+    let fields = Fields([&b"w"[..], &[0; 24], output].concat().into());
+    let Event::Change(change) = pgoutput::decode(fields, Some(&alphabet)).unwrap() else {
+        panic!("the event is a change")
+    };
+    let row = change.new.unwrap();
+    assert_eq!(row[0].text().unwrap(), Some("5€"));
+    assert!(row[1].text().is_err());
 }

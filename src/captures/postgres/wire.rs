@@ -8,6 +8,10 @@ use crate::failure::{Failure, Result};
 
 /// The largest message, and so the largest row. No topic takes a record of such a size as shipped.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// No row that PostgreSQL sends is larger.
+const ROW_BYTES_MAX: usize = (1 << 30) + 1_024;
+/// So much of a row that is too large is kept, which is enough to tell its table.
+const BEGINNING_BYTES: usize = 64;
 /// The kind and the length.
 const HEAD_BYTES: usize = 5;
 /// The most characters of an error's message that are kept.
@@ -18,6 +22,8 @@ const ERROR_CHARACTERS_MAX: usize = 500;
 pub(crate) struct Message {
     pub(crate) kind: u8,
     pub(crate) fields: Fields,
+    /// The size of the rest of a row that is too large. The caller must skip so many bytes.
+    pub(crate) missing_bytes: usize,
 }
 
 /// The value of one column in one row.
@@ -36,7 +42,7 @@ impl Cell {
     pub(crate) fn text(&self) -> Result<Option<&str>> {
         let Self::Text(bytes) = self else { return Ok(None) };
         let text = std::str::from_utf8(bytes);
-        text.map(Some).map_err(|_| Failure::protocol("a value that is not UTF-8"))
+        text.map(Some).map_err(|_| Failure::Table("a value is not valid UTF-8".to_owned()))
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -47,24 +53,34 @@ impl Cell {
     }
 }
 
-/// Takes the first message out of `buffer`. Returns `None` if it has not come whole yet.
+/// Takes the first message out of `buffer`. Returns `None` if it has not come whole yet. Of a row with
+/// more than `bytes_max`, only the beginning is taken.
 pub(crate) fn cut(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Message>> {
     let Some(&[kind, length @ ..]) = buffer.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
     let length = u32::from_be_bytes(length) as usize;
     let Some(body_bytes) = length.checked_sub(4) else {
         return Err(Failure::protocol("a message that is shorter than its own length"));
     };
-    if body_bytes > bytes_max {
+    let may_be_row = matches!(kind, b'd' | b'D') && body_bytes <= ROW_BYTES_MAX;
+    if body_bytes > bytes_max && !may_be_row {
         return Err(Failure::protocol(format!(
             "a message of {body_bytes} bytes, and a capture takes at most {bytes_max}"
         )));
     }
 
-    if buffer.len() < HEAD_BYTES + body_bytes {
+    let taken_bytes = if body_bytes > bytes_max { BEGINNING_BYTES } else { body_bytes };
+    if buffer.len() < HEAD_BYTES + taken_bytes {
         return Ok(None);
     }
     buffer.advance(HEAD_BYTES);
-    Ok(Some(Message { kind, fields: Fields(buffer.split_to(body_bytes).freeze()) }))
+    let fields = Fields(buffer.split_to(taken_bytes).freeze());
+    Ok(Some(Message { kind, fields, missing_bytes: body_bytes - taken_bytes }))
+}
+
+/// The failure for a row of more than [`MESSAGE_BYTES_MAX`].
+pub(crate) fn row_too_large() -> Failure {
+    let mebibytes = MESSAGE_BYTES_MAX >> 20;
+    Failure::Table(format!("a row has more than {mebibytes} MiB. Exclude the large column"))
 }
 
 /// Frames a message of the client. Those before the login have no `kind`.
@@ -107,9 +123,14 @@ impl Fields {
 
     /// A text that ends with a zero byte.
     pub(crate) fn string(&mut self) -> Result<String> {
+        Ok(String::from_utf8_lossy(&self.string_bytes()?).into_owned())
+    }
+
+    /// Like [`Self::string`], in whichever encoding.
+    pub(super) fn string_bytes(&mut self) -> Result<Bytes> {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or(()).map_err(cut_short)?;
-        let text = String::from_utf8_lossy(&self.0[..end]).into_owned();
-        self.0.advance(end + 1);
+        let text = self.0.split_to(end);
+        self.0.advance(1);
         Ok(text)
     }
 

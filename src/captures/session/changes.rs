@@ -2,16 +2,16 @@
 
 use super::Session;
 use super::large_values::LookedUp;
-use super::start::gap;
 use crate::checking;
+use crate::doubts::Doubt;
 use crate::events::envelope::{Operation, Source};
 use crate::failure::{Failure, Result};
-use crate::position::Partial;
+use crate::position::{Gap, Partial};
 use crate::postgres::pgoutput::{Begin, Change, Event, Relation};
+use crate::postgres::wire::row_too_large;
 use crate::postgres::{Lsn, Oid};
 use crate::sender::Commit;
 use crate::statements::MARK_PREFIX;
-use crate::tables::Doubt;
 use crate::takeover::{Inheritance, Writer};
 
 /// The most tables that one stream may describe. A new session forgets those that were dropped.
@@ -39,19 +39,25 @@ impl Session<'_> {
     pub(super) async fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             Event::KeepAlive { end, wants_reply } => {
-                if self.transaction.is_none() && self.position.partial.is_none() {
-                    self.advance_to(end);
+                match (&self.transaction, self.position.partial) {
+                    (None, None) => self.advance_to(end),
+                    (None, Some(partial)) if end > partial.commit_lsn => {
+                        return Err(self.stop_in_other_history().await);
+                    }
+                    _ => {}
                 }
                 self.is_asked |= wants_reply;
             }
-            Event::Begin(begin) => self.begin_transaction(begin)?,
+            Event::Begin(begin) => self.begin_transaction(begin).await?,
             Event::Commit { end } => self.end_transaction(end).await?,
             Event::Origin { name, lsn } => {
                 self.transaction.as_mut().ok_or_else(out_of_order)?.origin = Some((name, lsn));
             }
             Event::Relation(relation) => self.describe(relation)?,
             Event::Change(change) => self.take_change(&change).await?,
+            Event::LargeChange { lsn, table } => self.take_large_change(table, lsn).await?,
             Event::Truncate { lsn, tables } => {
+                self.upkeep.watch.last_described = None;
                 // Each table counts as a change, so that the position can lie between two of them.
                 for oid in tables {
                     self.take_truncation(oid, lsn).await?;
@@ -72,21 +78,26 @@ impl Session<'_> {
         self.note_reached();
     }
 
-    fn begin_transaction(&mut self, begin: Begin) -> Result<()> {
+    /// Stops because the stream lacks the transaction that the position is in.
+    async fn stop_in_other_history(&mut self) -> Failure {
+        let reason = "the database has lost changes that the capture has read, in a failover or a \
+                      restore: its log no longer has the capture's last transaction";
+        Box::pin(self.stop_at(Gap { reason: reason.to_owned(), needs_new_slot: false })).await
+    }
+
+    async fn begin_transaction(&mut self, begin: Begin) -> Result<()> {
         let done = match self.position.partial {
             None => 0,
+            Some(_) if self.history.contradicts(&begin) => {
+                return Err(self.stop_in_other_history().await);
+            }
             Some(partial) if partial.commit_lsn == begin.commit_lsn => partial.changes,
             // Only transactions without a change for this capture can lie in between.
             Some(partial) if partial.commit_lsn > begin.commit_lsn => u64::MAX,
-            // The repair makes up for the missing changes.
-            Some(_) if self.upkeep.repairs_all_tables => 0,
-            Some(_) => {
-                let why =
-                    "the database does not send the rest of a transaction that is half written";
-                return Err(gap(self.job, why));
-            }
+            Some(_) => return Err(self.stop_in_other_history().await),
         };
-        let inheritance = self.job.capture.takeover.and_then(|it| Inheritance::of(it, &begin));
+        let takeover = self.job.capture.takeover.filter(|_| self.history.inherits);
+        let inheritance = takeover.and_then(|it| Inheritance::of(it, &begin));
         self.transaction = Some(Transaction {
             begin,
             changes: 0,
@@ -99,11 +110,17 @@ impl Session<'_> {
     }
 
     async fn end_transaction(&mut self, end: Lsn) -> Result<()> {
-        let Transaction { begin, .. } = self.transaction.take().ok_or_else(out_of_order)?;
+        let Transaction { begin, done, .. } = self.transaction.take().ok_or_else(out_of_order)?;
         self.position.partial.take_if(|partial| partial.commit_lsn <= begin.commit_lsn);
+        if self.position.partial.is_none() {
+            self.history.pass(begin, end);
+        }
         self.previous_commit = Some(end);
         self.advance_to(end);
-        self.note_commit_time(begin.commit_micros / 1_000);
+        // A witness may be old, and says nothing about the lag.
+        if done != u64::MAX {
+            self.note_commit_time(begin.commit_micros / 1_000);
+        }
 
         // A busy stream may never pause between two transactions.
         self.work_between_transactions().await
@@ -116,6 +133,8 @@ impl Session<'_> {
             return Err(Failure::protocol(format!("descriptions of over {RELATIONS_MAX} tables")));
         }
         self.targets.remove(&relation.oid);
+        self.barred.remove(&relation.oid);
+        self.upkeep.watch.last_described = Some(relation.oid);
         self.relations.insert(relation.oid, relation);
         Ok(())
     }
@@ -146,13 +165,37 @@ impl Session<'_> {
             self.position.partial =
                 Some(Partial { commit_lsn: begin.commit_lsn, changes: *changes });
             self.position.written = self.position.written.max(begin.commit_lsn + 1);
+            self.history.enter(*begin);
         }
         self.make_room(Commit::IfDue).await;
     }
 
     async fn take_change(&mut self, change: &Change) -> Result<()> {
+        self.follow_partition_of(change.table).await?;
         let Some(source) = self.count_change(change.lsn)? else { return Ok(()) };
-        match self.write_change(change, source).await {
+        let outcome = self.write_change(change, source).await;
+        self.conclude_change(change.table, outcome).await
+    }
+
+    async fn take_large_change(&mut self, oid: Oid, lsn: Lsn) -> Result<()> {
+        if self.count_change(lsn)?.is_none() {
+            return Ok(());
+        }
+        let outcome = match self.target_unless_barred(oid).await {
+            Ok(Some(_)) => Err(row_too_large()),
+            Ok(None) => Ok(false),
+            Err(failure) => Err(failure),
+        };
+        self.conclude_change(oid, outcome).await
+    }
+
+    /// Acts on the `outcome` of writing a change, which says whether its table is chosen.
+    async fn conclude_change(&mut self, oid: Oid, outcome: Result<bool>) -> Result<()> {
+        let outcome = match outcome {
+            Err(Failure::Table(why)) => self.leave_change_out(oid, why).map(|()| true),
+            other => other,
+        };
+        match outcome {
             Ok(true) => self.pass_change().await,
             Ok(false) => {}
             Err(failure) => {
@@ -167,7 +210,7 @@ impl Session<'_> {
     /// Returns whether the change is one of a chosen table.
     async fn write_change(&mut self, change: &Change, mut source: Source) -> Result<bool> {
         let oid = change.table;
-        let Some(mut target) = self.target(oid).await? else { return Ok(false) };
+        let Some(mut target) = self.target_unless_barred(oid).await? else { return Ok(false) };
         let old = change.old.as_ref();
         let new = change.new.as_ref();
         if [old, new]
@@ -180,6 +223,8 @@ impl Session<'_> {
         if self.is_left_to_snapshot(&target) {
             return Ok(true);
         }
+        let commit_lsn = self.transaction.as_ref().map_or(0, |it| it.begin.commit_lsn);
+        self.inspect(&mut target, change, commit_lsn).await?;
 
         let mut whole_row = None;
         let mut lacks_value = false;
@@ -204,7 +249,7 @@ impl Session<'_> {
             self.inherited_records = Box::pin(self.count_inherited(&target, operation)).await?;
         }
         let records_before = self.outbox.unsent_records();
-        if self.write(&mut target, operation, &source).await? {
+        if self.write_measured(&mut target, operation, &source).await? {
             self.targets.insert(oid, Some(target.clone()));
         }
 
@@ -220,7 +265,14 @@ impl Session<'_> {
 
     async fn take_truncation(&mut self, oid: Oid, lsn: Lsn) -> Result<()> {
         let Some(source) = self.count_change(lsn)? else { return Ok(()) };
-        let Some(mut target) = self.target(oid).await? else { return Ok(()) };
+        let outcome = self.write_truncation(oid, source).await;
+        self.conclude_change(oid, outcome).await
+    }
+
+    /// Returns whether the table is chosen.
+    async fn write_truncation(&mut self, oid: Oid, source: Source) -> Result<bool> {
+        let Some(mut target) = self.target_unless_barred(oid).await? else { return Ok(false) };
+        self.tables.follow_truncation(oid, source.xid as u32);
 
         if self.is_at_boundary() || self.is_left_to_snapshot(&target) {
             // The connector has written the truncation's only record, or the table's copy shows it.
@@ -229,15 +281,12 @@ impl Session<'_> {
         } else if self.destination.topic_settings(&target.layout.topic).await?.is_compacted {
             // The event has no key, so a compacted topic would refuse it.
             self.delete_all_keys(&target, &source).await?;
-            self.follow_truncation(oid);
         } else if self.options.unwrap.is_some() {
             self.tables.doubt(oid, Doubt::SkippedTruncation);
         } else {
             self.write(&mut target, Operation::Truncate, &source).await?;
-            self.follow_truncation(oid);
         }
-        self.pass_change().await;
-        Ok(())
+        Ok(true)
     }
 
     fn is_at_boundary(&self) -> bool {

@@ -8,6 +8,9 @@ impl Session<'_> {
     pub(super) async fn take_check(&mut self) {
         let Ok(Finished { check, is_whole, doubts }) = self.checks.try_recv() else { return };
         for (oid, doubt) in doubts {
+            if doubt.is_some_and(|doubt| !self.tables.has_doubt(oid, doubt)) {
+                self.upkeep.pace.note_finding(oid, self.job.now());
+            }
             self.tables.follow_check(oid, doubt);
         }
         if check.order.is_some() {

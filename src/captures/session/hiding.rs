@@ -4,7 +4,8 @@
 use super::Session;
 use crate::failure::{Failure, Result};
 use crate::postgres::Oid;
-use crate::postgres::catalog::{Published, Table};
+use crate::postgres::catalog::Table;
+use crate::postgres::listing::Published;
 use crate::settings::unmatched_refusal;
 
 impl Session<'_> {

@@ -6,12 +6,12 @@
 
 use super::Session;
 use super::targets::Target;
+use crate::doubts::Doubt;
 use crate::failure::{Failure, Result};
 use crate::postgres::connection::unexpected_answer;
 use crate::postgres::visibility::Visibility;
 use crate::postgres::wire::{Cell, Row};
 use crate::statements;
-use crate::tables::Doubt;
 
 pub(super) enum LookedUp {
     /// The row with all its values.
@@ -32,13 +32,16 @@ impl Session<'_> {
     ) -> Result<LookedUp> {
         let oid = target.layout.table.oid;
         // The repair will bring all values, and each further attempt might wait for a lock.
-        let awaits_repair =
-            self.tables.get(oid).is_some_and(|state| state.doubt == Some(Doubt::MissingValue));
-        if awaits_repair || !self.is_keyed_copy(oid) {
+        if self.tables.has_doubt(oid, Doubt::MissingValue) || !self.is_keyed_copy(oid) {
             return Ok(LookedUp::Unknown);
         }
-        let row_filter = self.tables.listed.get(&oid).and_then(|it| it.row_filter.as_deref());
-        let Some(sql) = statements::look_up(&target.layout, &target.types, row, row_filter) else {
+        let row_filter = match self.row_filter(oid).await {
+            Err(Failure::Database { .. } | Failure::Table(_)) => return Ok(LookedUp::Unknown),
+            answer => answer?,
+        };
+        let Some(sql) =
+            statements::look_up(&target.layout, &target.types, row, row_filter.as_deref())
+        else {
             return Ok(LookedUp::Unknown);
         };
 

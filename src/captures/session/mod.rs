@@ -10,21 +10,26 @@
 //! * `hiding` keeps renamed tables and columns hidden, and `large_values` completes updates.
 //! * `inherited` finishes the change at which a connector has stopped, after a takeover.
 //! * `upkeep` follows the publication, and keeps the report current.
-//! * `publication` notices the rows of which the database sends nothing.
+//! * `watching` notices the changes of which the database sends nothing, and `repairs` mends them.
 //! * `checks` stores the result of a check.
+//! * `troubles` leaves out the rows that cannot be written, and `standbys` watches the database's standbys.
 
 mod changes;
 mod checks;
 mod hiding;
 mod inherited;
 mod large_values;
-mod publication;
+mod repairs;
 mod snapshot;
+mod standbys;
 mod start;
 mod sweep;
 mod targets;
+mod troubles;
 mod upkeep;
+mod watching;
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,15 +40,17 @@ use tokio::time::{Instant, sleep_until};
 
 use self::changes::Transaction;
 use self::snapshot::Reading;
+use self::standbys::Standbys;
 use self::targets::Target;
 use self::upkeep::Upkeep;
 use crate::checking::{self, Finished};
 use crate::destination::Destination;
 use crate::events::envelope::Encoder;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::hidden::Hidden;
+use crate::history::History;
 use crate::outbox::Outbox;
-use crate::position::{self, Position, Stored};
+use crate::position::{self, Gap, Position, Stored};
 use crate::postgres::connection::{Connection, SILENCE_MAX, silence};
 use crate::postgres::pgoutput::Relation;
 use crate::postgres::replication::Stream;
@@ -76,9 +83,12 @@ struct Session<'a> {
     count: u32,
     /// So many of the next records are left out, because the connector has written them before a takeover.
     inherited_records: usize,
+    /// Whether even the records of small rows may be too large for their topics.
+    measures_all_records: bool,
 
     /// The position after the records in the outbox.
     position: Position,
+    history: History,
     /// The `lsn` of the position that the sender has last been told to commit, and when that was.
     saved: (Lsn, Instant),
     /// Whether a check waits for the position, or the database does, as before a shutdown.
@@ -92,7 +102,10 @@ struct Session<'a> {
     relations: HashMap<Oid, Relation>,
     /// How the changes of each table are written; `None` for a table that is not chosen.
     targets: HashMap<Oid, Option<Rc<Target>>>,
+    /// The tables whose targets could not be made: the time of the next attempt, and the reason.
+    barred: HashMap<Oid, (Instant, String)>,
     reading: Reading,
+    standbys: Standbys<'a>,
     upkeep: Upkeep,
     /// The checks that have ended.
     checks: mpsc::Receiver<Finished>,
@@ -116,6 +129,10 @@ pub(crate) async fn run(
     let last_check = (started.position.check.clone(), started.position.checked_at);
     let checking = checking::run(job, &options, last_check, committed.clone(), finished_checks);
 
+    // Nothing is confirmed before the first look at the standbys either.
+    let confirmation_limit = Cell::new(Some(0));
+    let measures_all_records = std::mem::take(&mut job.troubles.lock().has_refused_size);
+
     let mut session = Session {
         job,
         options: &options,
@@ -130,15 +147,19 @@ pub(crate) async fn run(
         ),
         count: 0,
         inherited_records: 0,
+        measures_all_records,
         position: started.position,
+        history: started.history,
         saved: (0, Instant::now()),
         is_asked: false,
-        tables: Tables::new(stored.tables, Hidden::new(stored.hidden), stored.partitions),
+        tables: Tables::new(stored.tables, Hidden::new(stored.hidden), stored.notes),
         transaction: None,
         previous_commit: None,
         relations: HashMap::new(),
         targets: HashMap::new(),
+        barred: HashMap::new(),
         reading: Reading::new(),
+        standbys: Standbys::new(&confirmation_limit),
         upkeep: Upkeep::new(),
         checks,
     };
@@ -150,7 +171,7 @@ pub(crate) async fn run(
     tokio::select! {
         outcome = reading => outcome,
         Err(failure) = sender::send(job, writer, waiting_parcels, commits) => Err(failure),
-        Err(failure) = sender::confirm(started.feedback, committed) => Err(failure),
+        Err(failure) = sender::confirm(started.feedback, committed, &confirmation_limit) => Err(failure),
         never = checking => match never {},
     }
 }
@@ -160,11 +181,12 @@ impl Session<'_> {
     async fn follow(&mut self, mut stream: Stream) -> Result<Lsn> {
         let mut heard_at = Instant::now();
         loop {
-            while !self.can_halt()
-                && let Some(event) = stream.buffered()?
-            {
-                self.handle(event).await?;
-                heard_at = Instant::now();
+            while !self.can_halt() {
+                match stream.buffered() {
+                    Ok(Some(event)) => self.handle(event).await?,
+                    Ok(None) => break,
+                    Err(failure) => return Err(self.end_at_broken_stream(failure).await),
+                }
             }
             if self.can_halt() {
                 self.position.is_final = true;
@@ -172,6 +194,7 @@ impl Session<'_> {
                 return Ok(self.lsn());
             }
 
+            self.watch_standbys().await?;
             self.keep_up().await?;
             if self.transaction.is_none() {
                 self.work_between_transactions().await?;
@@ -179,7 +202,10 @@ impl Session<'_> {
 
             tokio::select! {
                 biased;
-                filled = stream.fill() => filled?,
+                filled = stream.fill() => {
+                    filled?;
+                    heard_at = Instant::now();
+                }
                 () = sleep_until(self.next_work_at()) => {
                     self.bear_silence(heard_at.elapsed()).await?;
                 }
@@ -187,18 +213,50 @@ impl Session<'_> {
         }
     }
 
+    /// Explains the `failure` with which the stream has ended. If the database cannot send its next
+    /// change, only a new slot gets past that, and only a repair makes up for the changes of the old one.
+    async fn end_at_broken_stream(&mut self, failure: Failure) -> Failure {
+        if !failure.is_lasting_refusal() {
+            return failure;
+        }
+        let reason = format!("the next change cannot be read, since {failure}");
+        if self.lsn() < self.history.repair_until {
+            return self.stop_at(Gap { reason, needs_new_slot: true }).await;
+        }
+        // Nothing is lost yet, and the database's owner may be able to remove the cause.
+        self.commit().await;
+        self.job.gap(&reason)
+    }
+
+    /// Stores a `gap`, and returns the failure for it.
+    async fn stop_at(&mut self, gap: Gap) -> Failure {
+        // A repair that was ordered after the missing changes begins again, and then ends the gap.
+        if self.lsn() < self.history.repair_until {
+            self.position.repair = None;
+        }
+        let failure = self.job.gap(&gap.reason);
+        self.position.gap = Some(gap);
+        self.commit().await;
+        failure
+    }
+
     /// Whether the capture is being handed back, and its topics have exactly the changes before its
     /// position. A connector knows nothing of a capture's half-written transactions and snapshots.
     fn can_halt(&self) -> bool {
         self.job.capture.goal == Goal::HandBack
             && self.transaction.is_none()
+            && self.position.partial.is_none()
             && self.tables.unread.is_empty()
             && self.lsn() >= self.position.written
     }
 
     /// Acts on a stream that has sent nothing for `silent_for`.
     async fn bear_silence(&mut self, silent_for: Duration) -> Result<()> {
-        if silent_for > SILENCE_MAX {
+        // The server may be busy with a transaction of which it sends nothing. It would have ended the
+        // stream by now if it did not hear from the capture.
+        if silent_for > SILENCE_MAX
+            && !self.database.slot(&self.options.slot).await?.is_some_and(|slot| slot.is_active)
+        {
             return Err(silence());
         }
         // The stream has stalled within a transaction of the database. An open transaction of ours
@@ -246,17 +304,18 @@ impl Session<'_> {
     /// Hands the records so far to the sender, with the position after them.
     async fn flush(&mut self, commit: Commit) {
         let capture = &self.job.capture;
-        let mut states =
-            States::from([(position::key(capture, None), Some(encode(&self.position)))]);
+        let history = self.history.stored_with(&self.position);
+        let mut states = States::from([
+            (position::key(capture, None), Some(encode(&self.position))),
+            (position::history_key(capture), Some(encode(&history))),
+        ]);
         for (oid, state) in self.tables.take_unsaved() {
             states.insert(position::key(capture, Some(oid)), state.map(encode));
         }
         for (oid, seen) in self.tables.hidden.take_unsaved() {
             states.insert(position::hidden_key(capture, oid), Some(encode(seen)));
         }
-        for (oid, partitions) in self.tables.take_unsaved_partitions() {
-            states.insert(position::partitions_key(capture, oid), partitions.map(encode));
-        }
+        states.extend(self.tables.notes.take_unsaved(&capture.id));
 
         if commit == Commit::Now {
             self.saved = (self.lsn(), Instant::now());

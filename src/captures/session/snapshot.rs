@@ -16,6 +16,7 @@ use crate::events::envelope::{Operation, Source};
 use crate::failure::{Failure, Result};
 use crate::postgres::catalog::Table;
 use crate::postgres::connection::unexpected_answer;
+use crate::postgres::listing::Published;
 use crate::postgres::visibility::Visibility;
 use crate::postgres::wire::{Cell, Row};
 use crate::postgres::{Lsn, Oid, identifier, parse_lsn};
@@ -27,9 +28,8 @@ use vltava_protocol::types::Uuid;
 /// The memory that a chunk should take. The number of its rows follows from that of the last one.
 const CHUNK_BYTES: usize = 4 << 20;
 const FIRST_CHUNK_ROWS: usize = 256;
-/// The pause while transactions must end first, and that after an error.
-const SHORT_PAUSE: Duration = Duration::from_millis(50);
-const LONG_PAUSE: Duration = Duration::from_secs(5);
+/// The pause while transactions must end first.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// What a session has in memory about its snapshots.
 pub(super) struct Reading {
@@ -38,8 +38,18 @@ pub(super) struct Reading {
     prepared: Option<(Table, Rc<Target>)>,
     chunk_rows: usize,
     held: Option<Held>,
+    start: Start,
     /// The time of the next query, unless a chunk is held.
     due_at: Instant,
+}
+
+/// New snapshots wait until the stream has brought all earlier changes. Those may have former columns
+/// and keys, and a sweep would take their records for those of the repair.
+#[derive(PartialEq)]
+enum Start {
+    Unmarked,
+    Awaits(String),
+    Reached,
 }
 
 /// A chunk that waits for its mark.
@@ -68,6 +78,7 @@ impl Reading {
             prepared: None,
             chunk_rows: FIRST_CHUNK_ROWS,
             held: None,
+            start: Start::Unmarked,
             due_at: Instant::now(),
         }
     }
@@ -85,22 +96,45 @@ impl Reading {
 impl Session<'_> {
     /// When the next query of a snapshot is due; `None` if there is none, or a chunk waits.
     pub(super) fn snapshot_due_at(&self) -> Option<Instant> {
-        let is_ready = self.reading.held.is_none() && !self.tables.unread.is_empty();
-        is_ready.then_some(self.reading.due_at)
+        self.next_step().map(|(_, due_at)| due_at)
+    }
+
+    /// Whether the stream is still before the beginning of the newest snapshots.
+    pub(super) fn is_before_snapshots(&self) -> bool {
+        self.tables.has_new_snapshot || self.reading.start != Start::Reached
+    }
+
+    /// The table that is read next, and when.
+    fn next_step(&self) -> Option<(Oid, Instant)> {
+        let awaits_mark =
+            self.reading.held.is_some() || matches!(self.reading.start, Start::Awaits(_));
+        if awaits_mark || self.tables.unread.is_empty() {
+            return None;
+        }
+        let unread = self.tables.unread.iter().copied();
+        let (oid, due_at) = self.job.troubles.lock().next_to_read(unread, Instant::now())?;
+        Some((oid, due_at.max(self.reading.due_at)))
     }
 
     /// Takes the next step of a snapshot, if one is due.
     pub(super) async fn advance_snapshot(&mut self) -> Result<()> {
         self.follow_new_snapshots();
-        if self.snapshot_due_at().is_none_or(|due_at| due_at > Instant::now()) {
+        let Some((oid, _)) = self.next_step().filter(|(_, due_at)| *due_at <= Instant::now())
+        else {
             return Ok(());
-        }
+        };
 
         // The database may take long to answer, and the records so far should not wait for that.
         if self.outbox.due_at().is_some() {
             self.flush(Commit::Now).await;
         }
-        Box::pin(self.take_step(self.tables.unread[0])).await
+        if self.reading.start == Start::Unmarked {
+            let mark = Uuid::random().to_string();
+            self.database.query(&statements::emit_mark(&mark)).await?;
+            self.reading.start = Start::Awaits(mark);
+            return Ok(());
+        }
+        Box::pin(self.take_step(oid)).await
     }
 
     /// The guard has not seen the earlier changes of a table whose snapshot is new, and a held chunk
@@ -109,53 +143,74 @@ impl Session<'_> {
         if std::mem::take(&mut self.tables.has_new_snapshot) {
             self.reading.guard = Guard::default();
             self.reading.held = None;
+            self.reading.start = Start::Unmarked;
         }
     }
 
     async fn take_step(&mut self, oid: Oid) -> Result<()> {
-        let Some((table, target)) = self.prepare_table(oid).await? else {
-            return self.list_tables(None).await;
+        let (table, target) = match self.prepare_table(oid).await {
+            Ok(Some(prepared)) => prepared,
+            Ok(None) => return self.list_tables(None).await,
+            Err(failure) => return self.put_off(oid, failure),
         };
         self.follow_new_snapshots();
+        if self.reading.start != Start::Reached {
+            return Ok(());
+        }
         let Some(progress) = self.tables.progress(oid) else { return Ok(()) };
         if progress.is_read {
             return self.sweep_and_end(&target).await;
         }
         if progress.is_repair && progress.sweep_from.is_none() {
+            self.upkeep.pace.note_turn(oid, self.job.now());
             self.begin_sweep(&target).await?;
         }
 
         let opened = match self.open(&table, &target).await {
             Ok(Some(opened)) => opened,
-            Ok(None) => return self.roll_back(SHORT_PAUSE).await,
-            Err(failure) => return self.put_off(&table, failure).await,
+            Ok(None) => return self.roll_back().await,
+            Err(failure) => {
+                self.put_off(oid, failure)?;
+                return self.roll_back().await;
+            }
         };
         if target.layout.row_key.is_empty() {
             self.job.note_wait(None);
-            return self.copy_whole(target, opened).await;
+            let Err(failure) = self.copy_whole(target, opened).await else { return Ok(()) };
+            // Only the end of the session aborts the rows so far. The next one reads other tables first.
+            let text = failure.to_string();
+            self.put_off(oid, failure)?;
+            return Err(Failure::Table(text));
         }
         match self.read_chunk(target, opened).await {
             Ok(()) => self.job.note_wait(None),
-            Err(failure) => self.put_off(&table, failure).await?,
+            Err(failure) => {
+                self.put_off(oid, failure)?;
+                self.roll_back().await?;
+            }
         }
         Ok(())
     }
 
-    async fn roll_back(&mut self, pause: Duration) -> Result<()> {
+    async fn roll_back(&mut self) -> Result<()> {
         self.database.query("ROLLBACK").await?;
-        self.reading.due_at = Instant::now() + pause;
+        self.reading.due_at = Instant::now() + PAUSE;
         Ok(())
     }
 
-    /// Lets the stream and the other tables go on when the database refuses a query, as it does while
-    /// a table is locked.
-    async fn put_off(&mut self, table: &Table, failure: Failure) -> Result<()> {
-        if !matches!(failure, Failure::Database { .. }) {
+    /// Lets the stream and the other tables go on when a table cannot be read, as while it is locked.
+    /// Returns any other `failure`.
+    fn put_off(&mut self, oid: Oid, failure: Failure) -> Result<()> {
+        if !matches!(failure, Failure::Database { .. } | Failure::Table(_)) {
             return Err(failure);
         }
-        self.job.note_wait(Some(format!("{}, which it cannot read: {failure}", table.full_name())));
-        self.tables.unread.rotate_left(1);
-        self.roll_back(LONG_PAUSE).await
+        let name = self.tables.listed.get(&oid).map(Published::full_name).unwrap_or_default();
+        self.job.note_wait(Some(format!("{name}, which it cannot read: {failure}")));
+
+        let is_lasting = matches!(failure, Failure::Table(_)) || failure.is_lasting_refusal();
+        let reason = is_lasting.then(|| failure.to_string());
+        self.job.troubles.lock().put_off(oid, reason, Instant::now());
+        Ok(())
     }
 
     /// Describes a table, and returns the target for its rows; `None` if it is gone. That may create a
@@ -163,11 +218,9 @@ impl Session<'_> {
     async fn prepare_table(&mut self, oid: Oid) -> Result<Option<(Table, Rc<Target>)>> {
         let Some(table) = self.database.table(oid).await? else { return Ok(None) };
         if self.reading.prepared.as_ref().is_none_or(|(prepared, _)| *prepared != table) {
-            let mut with_names = table.clone();
-            self.tables.hidden.apply(self.options, &mut with_names);
-            let column_list =
-                self.tables.listed.get(&oid).and_then(|listed| listed.column_list.as_ref());
-            let target = self.prepare(self.options.readable_part(with_names, column_list)).await?;
+            self.catch_up_with(Some(&table)).await?;
+            let as_read = self.as_read(table.clone());
+            let target = self.prepare(as_read).await?;
             self.reading.prepared = Some((table, target));
             self.reading.chunk_rows = FIRST_CHUNK_ROWS;
         }
@@ -178,15 +231,14 @@ impl Session<'_> {
     /// rolled back.
     async fn open(&mut self, table: &Table, target: &Target) -> Result<Option<Opened>> {
         if self.reading.guard.barrier.is_none() {
+            let lsn = self.database.value("SELECT pg_current_wal_insert_lsn()").await?;
+            self.reading.guard.barrier_lsn = parse_lsn(&lsn).ok_or_else(unexpected_answer)?;
             let xid = self.database.value("SELECT pg_current_xact_id()").await?;
             self.reading.guard.barrier = Some(xid.parse().map_err(|_| unexpected_answer())?);
         }
 
-        let sql = statements::begin_reading(table);
-        let row = self.database.query(&sql).await?.pop().unwrap_or_default();
-        let [seen, lsn] = row.as_slice() else { return Err(unexpected_answer()) };
-        let seen = Visibility::parse(seen).ok_or_else(unexpected_answer)?;
-        let lsn = parse_lsn(lsn).ok_or_else(unexpected_answer)?;
+        let seen = self.database.value(&statements::begin_reading(table)).await?;
+        let seen = Visibility::parse(&seen).ok_or_else(unexpected_answer)?;
 
         if !self.reading.guard.admits(&seen) {
             self.job
@@ -197,12 +249,20 @@ impl Session<'_> {
             return Ok(None);
         }
 
+        let lsn = self.reading.guard.barrier_lsn;
         let source =
             Source { micros: self.job.now() * 1_000, xid: seen.xmax, lsn, ..Source::default() };
-        let listed = self.tables.listed.get(&table.oid);
         let select =
-            statements::select(&target.layout, listed.and_then(|it| it.row_filter.as_deref()));
+            statements::select(&target.layout, self.row_filter(table.oid).await?.as_deref());
         Ok(Some(Opened { seen, source, select }))
+    }
+
+    /// The condition that the published rows of a table meet, as SQL.
+    pub(super) async fn row_filter(&mut self, oid: Oid) -> Result<Option<String>> {
+        match self.tables.listed.get(&oid) {
+            Some(published) => self.database.row_filter(published).await,
+            None => Ok(None),
+        }
     }
 
     /// Reads the next rows, and holds them until their mark arrives.
@@ -226,6 +286,11 @@ impl Session<'_> {
         }
         let fitting_rows = (CHUNK_BYTES * rows.len() / bytes.max(1)).max(1);
         self.reading.chunk_rows = fitting_rows.min(8 * self.reading.chunk_rows);
+        if self.tables.is_mending(layout.table.oid) {
+            let rate = self.options.checked_rows_per_second.get();
+            self.reading.chunk_rows = self.reading.chunk_rows.min(rate as usize);
+            self.reading.due_at = Instant::now() + Duration::from_secs(rows.len() as u64) / rate;
+        }
 
         let (mark, _) = self.mark_and_commit().await?;
         let last_key = rows.last().map(|row| key_texts(row, &layout.row_key)).transpose()?;
@@ -277,6 +342,9 @@ impl Session<'_> {
     /// Writes the held chunk, if this is its mark. Other captures and earlier sessions have marks too.
     pub(super) async fn take_mark(&mut self, mark: &[u8]) -> Result<()> {
         self.follow_new_snapshots();
+        if matches!(&self.reading.start, Start::Awaits(awaited) if awaited.as_bytes() == mark) {
+            self.reading.start = Start::Reached;
+        }
         let Some(held) = self.reading.held.take_if(|held| held.mark.as_bytes() == mark) else {
             return Ok(());
         };
@@ -292,15 +360,21 @@ impl Session<'_> {
         if let Some(transaction) = &self.transaction {
             self.position.written = self.position.written.max(transaction.begin.commit_lsn);
         }
+        self.history.read_at = source.lsn;
+        self.job.troubles.lock().note_reading(oid, is_first);
 
         for (index, row) in rows.iter().enumerate() {
             let ends_table = is_last && index + 1 == rows.len();
             source.snapshot = Some(self.place(oid, is_first, ends_table).await);
             is_first = false;
-            if self.write(&mut target, Operation::Read(row), &source).await?
-                && let Some((_, prepared)) = &mut self.reading.prepared
-            {
-                prepared.clone_from(&target);
+            match self.write_measured(&mut target, Operation::Read(row), &source).await {
+                Ok(is_replaced) => {
+                    if is_replaced && let Some((_, prepared)) = &mut self.reading.prepared {
+                        prepared.clone_from(&target);
+                    }
+                }
+                Err(Failure::Table(why)) => self.leave_row_out(oid, why),
+                Err(failure) => return Err(failure),
             }
             // A new target may have begun the snapshot again.
             if self.tables.has_new_snapshot {
@@ -341,15 +415,17 @@ impl Session<'_> {
             }
             source.snapshot = Some(self.place(oid, is_first, false).await);
             is_first = false;
-            self.write(&mut target, Operation::Read(&row), &source).await?;
+            self.write_measured(&mut target, Operation::Read(&row), &source).await?;
             self.make_room(Commit::NotYet).await;
         }
 
         let (_, until) = self.mark_and_commit().await?;
         if let Some(row) = waiting {
             source.snapshot = Some(self.place(oid, is_first, true).await);
-            self.write(&mut target, Operation::Read(&row), &source).await?;
+            self.write_measured(&mut target, Operation::Read(&row), &source).await?;
         }
+        self.history.read_at = source.lsn;
+        self.job.troubles.lock().note_reading(oid, true);
         self.position.written = self.position.written.max(until);
         self.tables.change(oid).copy = Some(WholeCopy { seen, until });
         self.end_reading(oid);
@@ -368,6 +444,7 @@ impl Session<'_> {
 
     pub(super) fn end_snapshot(&mut self, oid: Oid) {
         self.tables.end_snapshot(oid);
+        self.note_rest(oid);
         if self.tables.unread.is_empty() {
             self.position.has_snapshot_rows = false;
         }

@@ -14,12 +14,12 @@ use tokio::task::yield_now;
 
 use super::Session;
 use super::targets::Target;
+use crate::doubts::Doubt;
 use crate::events::envelope::{Record, Source};
 use crate::failure::{Failure, Result};
 use crate::outbox::{PREFIX_HEADER, is_foreign};
 use crate::sender::Commit;
 use crate::spill::{Id, Spill};
-use crate::tables::Doubt;
 use vltava_protocol::extensions::header;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
 use vltava_protocol::wire::records;
@@ -60,8 +60,9 @@ impl Session<'_> {
     pub(super) async fn sweep_and_end(&mut self, target: &Target) -> Result<()> {
         let oid = target.layout.table.oid;
         let from = self.progress(oid).sweep_from.clone().unwrap_or_default();
-        let source =
-            Source { micros: self.job.now() * 1_000, lsn: self.lsn(), ..Source::default() };
+        // A transaction that is open now may bring a key back, and must not seem older than its deletion.
+        let lsn = if self.history.read_at > 0 { self.history.read_at } else { self.lsn() };
+        let source = Source { micros: self.job.now() * 1_000, lsn, ..Source::default() };
         self.commit().await;
         Box::pin(self.sweep(&Sweep { target, from, source: &source, is_repair: true })).await?;
 
@@ -221,8 +222,9 @@ impl Session<'_> {
         // The tombstone is written whatever the settings say, or the next sweep would find the key again.
         let now = self.job.now();
         let event = self.encoder.deletion(layout, sweep.source, now * 1_000);
+        let own_header = sweep.is_repair.then_some((header::REPAIR, b"true".as_slice()));
         for value in event.map(Some).into_iter().chain([None]) {
-            let record = Record { key: Some(key), value, header: None, added_headers: &[] };
+            let record = Record { key: Some(key), value, header: own_header, added_headers: &[] };
             self.outbox.push(&target.address(partition), &record, now);
         }
     }

@@ -1,5 +1,6 @@
 //! Prepares the writing of a table: its layout, its topic, and its schemas in the registry.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -9,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Session;
 use crate::destination::Topic;
+use crate::doubts::Doubt;
 use crate::events::envelope::{Operation, Record, Source};
 use crate::events::layout::{Layout, Misfit};
 use crate::failure::{Failure, Result};
@@ -34,6 +36,8 @@ pub(super) struct Target {
     batch_bytes_max: usize,
     /// The types of the columns. With them the target can be made again while a query is running.
     pub(super) types: Types,
+    /// Whether a row has had a label that the catalog no longer has.
+    pub(super) is_outdated: Cell<bool>,
 }
 
 impl Target {
@@ -81,12 +85,22 @@ impl Session<'_> {
             return Ok(None);
         }
 
-        let present = self.database.table(oid).await?;
-        let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
-        let known_key = binding.map_or(&[][..], |binding| &binding.key);
+        let mut present = self.database.table(oid).await?;
+        self.catch_up_with(present.as_ref()).await?;
+        if let Some(table) = &mut present {
+            self.tables.choose_key(self.options, table, &|topic| self.destination.as_copy(topic));
+        }
+        let topic = self.options.topics.name(&relation.schema, &relation.name);
+        let known_key = self.tables.known_key(oid, &topic).unwrap_or_default();
         let mut table = as_in_stream(&relation, present.clone(), known_key);
         self.tables.hidden.apply_to_stream(self.options, &mut table, present.as_ref());
-        self.prepare(table).await.map(Some)
+
+        let target = self.prepare(table).await?;
+        self.compare_with_present(&target.layout);
+        if self.is_before_snapshots() && self.is_keyed_copy(oid) {
+            self.tables.note_earlier_changes(oid);
+        }
+        Ok(Some(target))
     }
 
     /// Waits until queries see the stream's transaction, which may have changed the catalog.
@@ -125,7 +139,7 @@ impl Session<'_> {
         }
         let subject = format!("{}-value", layout.topic);
         self.destination.register(&mut layout.value_form, &subject, compatibility).await?;
-        Ok(Rc::new(Target { layout, topic, batch_bytes_max, types }))
+        Ok(Rc::new(Target { layout, topic, batch_bytes_max, types, is_outdated: Cell::new(false) }))
     }
 
     /// Finds or creates a table's topic, and notes it in the table's state.
@@ -141,14 +155,19 @@ impl Session<'_> {
 
         let keyed = layout.key_form.is_some();
         let topic = match self.destination.topic(name) {
+            Some(_) if !keyed && self.destination.is_copy(name) => {
+                return Err(Failure::Table(format!(
+                    "{} has no key, and its topic {name} needs one. Give it a primary key, or exclude it",
+                    table.full_name()
+                )));
+            }
             Some(topic) => topic,
             // A new topic would lack the earlier rows, and would stand in the way of an undo.
             None if is_bound => {
                 return Err(Failure::Gap(format!(
                     "the topic {name} was deleted. Bring it back with `vltava undo`, exclude its table, \
-                     or have it written again with `vltava captures --capture {} --repair --tables {}`",
-                    self.job.name,
-                    table.full_name()
+                     or have it written again with `{}`",
+                    self.job.repair_command_for(&table.full_name())
                 )));
             }
             None => {
@@ -162,8 +181,10 @@ impl Session<'_> {
         self.tables.follow_restore(table.oid, &former_ids, topic.id);
 
         let has_records = is_first && self.has_records(name, topic).await?;
-        let binding = Binding { name: name.clone(), id: topic.id, key: table.key.clone(), keyed };
+        let binding = Binding::of(layout, topic.id);
+        self.tables.note_topic((&table.schema, &table.name), &binding);
         self.tables.bind(table.oid, binding, has_records);
+        self.follow_partition_count(table.oid, name);
         Ok(topic)
     }
 
@@ -174,7 +195,7 @@ impl Session<'_> {
             if self.options.topics.name(&other.schema, &other.name) == layout.topic
                 && other.full_name() != own_name
             {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Table(format!(
                     "{own_name} and {} would share the topic {}. Exclude or rename one",
                     other.full_name(),
                     layout.topic
@@ -222,6 +243,9 @@ impl Session<'_> {
             }
             *target = Box::pin(self.prepare_with_types(table, target.types.clone())).await?;
             is_replaced = true;
+        }
+        if operation.new_row().is_some_and(|row| target.layout.loses_value(row)) {
+            self.tables.doubt(target.layout.table.oid, Doubt::LostValue);
         }
         Ok(is_replaced)
     }
@@ -274,6 +298,7 @@ fn as_in_stream(relation: &Relation, present: Option<Table>, known_key: &[String
             type_oid: column.type_oid,
             modifier: column.modifier,
             is_required: now.is_required || identity.contains(&column.name),
+            is_generated: false,
             ..now
         });
     }
@@ -301,7 +326,9 @@ fn as_in_stream(relation: &Relation, present: Option<Table>, known_key: &[String
         is_partitioned: present.as_ref().is_some_and(|table| table.is_partitioned),
         ancestors: Vec::new(),
         logs_whole_rows,
+        indexes: Vec::new(),
         key,
+        is_key_deferrable: present.as_ref().is_some_and(|table| table.is_key_deferrable),
         is_key_strict: present.is_none_or(|table| table.is_key_strict),
         identity,
         columns,

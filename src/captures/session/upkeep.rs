@@ -1,17 +1,19 @@
 //! The periodic work of a session: it follows the publication and the topics, and keeps the report current.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Session;
 use super::targets::Target;
+use super::watching::Watch;
+use crate::doubts::Pace;
 use crate::failure::{Failure, Result};
-use crate::postgres::catalog::TABLES_IN_QUERY;
-use crate::postgres::{Lsn, Oid};
-use crate::settings::Snapshots;
-use crate::tables::{Doubt, Occasion};
+use crate::keys::Arrivals;
+use crate::mismatches::Mismatch;
+use crate::postgres::Lsn;
+use crate::tables::Occasion;
 use vltava_protocol::captures::Phase;
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
@@ -19,22 +21,22 @@ use vltava_protocol::types::Millis;
 /// How often the slot is looked at, and how often the publication at most.
 const INTERVAL: Duration = Duration::from_secs(1);
 const LISTING_INTERVAL: Duration = Duration::from_secs(5);
+/// A database with very many tables rests so many times as long as their listing has taken.
+const LISTING_REST_FACTOR: u32 = 70;
 /// The most differences, and the most omissions, in a report.
 const REPORTED_MAX: usize = 100;
 
 pub(super) struct Upkeep {
     pub(super) due_at: Instant,
-    /// Whether this session has begun a repair of all tables.
-    pub(super) repairs_all_tables: bool,
     listing_due_at: Instant,
-    /// The name and the `version` of each table whose columns were compared with its state.
-    versions: BTreeMap<Oid, String>,
+    pub(super) watch: Watch,
+    pub(super) pace: Pace,
     /// Where the database's log ended at a time. The capture has yet to get there.
     goal: Option<(Lsn, Millis)>,
     /// Whether it has once got there.
     has_caught_up: bool,
     omissions: BTreeSet<String>,
-    /// The chosen tables that the publication lacks.
+    /// The omissions of chosen tables that the publication lacks.
     unpublished: Vec<String>,
 }
 
@@ -43,8 +45,8 @@ impl Upkeep {
         Self {
             due_at: Instant::now(),
             listing_due_at: Instant::now(),
-            repairs_all_tables: false,
-            versions: BTreeMap::new(),
+            watch: Watch::default(),
+            pace: Pace::default(),
             goal: None,
             has_caught_up: false,
             omissions: BTreeSet::new(),
@@ -59,20 +61,23 @@ impl Session<'_> {
         self.list_tables(occasion).await?;
         self.check_expressions()?;
         self.tables.hidden.note_complete();
+        if let Some(partial) = self.position.partial {
+            self.upkeep.watch.arrivals = Arrivals::after_part_of(partial.commit_lsn);
+        }
+        // The time of the first scheduled check must not move with each restart.
+        if self.options.check_interval_ms.is_some() && !self.options.checks_at_once {
+            self.position.checked_at.get_or_insert(self.job.now());
+        }
 
         if let Some(repair) = &self.job.capture.repair
             && self.position.repair.as_ref() != Some(&repair.id)
         {
-            let is_meant = |name: String| repair.tables.is_empty() || repair.tables.contains(&name);
-            let meant = self.tables.chosen().filter(|(table, _)| is_meant(table.full_name()));
-            for oid in Vec::from_iter(meant.map(|(table, _)| table.oid)) {
-                self.tables.repair(oid);
-            }
+            self.repair_as_ordered(&repair.tables).await?;
             self.position.repair = Some(repair.id.clone());
-            self.upkeep.repairs_all_tables = repair.tables.is_empty();
             // An operator has just acted, and is shown the outcome and not the earlier failure.
             self.job.note_recovery();
         }
+        self.repair_doubted_tables();
 
         self.commit().await;
         self.update_report();
@@ -93,10 +98,15 @@ impl Session<'_> {
             self.note_reached();
         }
         if Instant::now() >= self.upkeep.listing_due_at {
-            self.list_tables(None).await?;
+            match self.list_tables(None).await {
+                Err(failure) if failure.is_lock() => {
+                    self.upkeep.listing_due_at = Instant::now() + LISTING_INTERVAL;
+                }
+                listed => listed?,
+            }
             self.check_rights().await?;
-            self.repair_doubted_tables();
         }
+        self.repair_doubted_tables();
         self.forget_outdated_targets();
 
         // A session that fails at the same change each time has not recovered in between.
@@ -119,13 +129,26 @@ impl Session<'_> {
             self.note_omission(format!("the operations that the publication {name} lacks"));
         }
 
-        let listing = self.database.published_tables(name).await?;
-        let later = Occasion::Later { has_all_tables: publication.has_all_tables };
+        let listing = self.database.tables_of(&publication).await?;
+        let mut cost = began.elapsed();
+
+        self.upkeep.watch.publication = publication;
+        let born_in_stream =
+            if occasion.is_none() { self.born_in_stream(&listing).await? } else { BTreeSet::new() };
         self.withhold_tables(&listing);
-        self.tables.follow(self.options, listing, occasion.unwrap_or(later));
-        self.follow_columns().await?;
-        self.follow_partitions().await?;
+        let id_of = |topic: &str| self.destination.topic(topic).map(|topic| topic.id);
+        self.tables.follow_topics(self.options, &listing, id_of);
+        self.tables.follow(
+            self.options,
+            listing,
+            occasion.unwrap_or(Occasion::Later),
+            &born_in_stream,
+        );
+        self.follow_definitions().await?;
+
+        let began = Instant::now();
         self.upkeep.unpublished = self.unpublished_tables().await?;
+        cost += began.elapsed();
         if self.tables.has_new_snapshot {
             self.reading.forget_target();
         }
@@ -133,26 +156,8 @@ impl Session<'_> {
             self.job.note_wait(None);
         }
 
-        // A database with very many tables spends at most a twentieth of its time on this.
-        self.upkeep.listing_due_at = Instant::now() + LISTING_INTERVAL.max(began.elapsed() * 20);
-        Ok(())
-    }
-
-    async fn follow_columns(&mut self) -> Result<()> {
-        let versions = self
-            .tables
-            .chosen()
-            .map(|(table, _)| (table.oid, format!("{} {}", table.full_name(), table.version)));
-        let versions = BTreeMap::from_iter(versions);
-        let is_changed = |oid: &Oid| self.upkeep.versions.get(oid) != versions.get(oid);
-        let changed = Vec::from_iter(versions.keys().copied().filter(is_changed));
-
-        for oids in changed.chunks(TABLES_IN_QUERY) {
-            for table in self.database.tables(oids).await? {
-                self.follow_table_columns(table);
-            }
-        }
-        self.upkeep.versions = versions;
+        self.upkeep.listing_due_at =
+            Instant::now() + LISTING_INTERVAL.max(cost * LISTING_REST_FACTOR);
         Ok(())
     }
 
@@ -175,48 +180,8 @@ impl Session<'_> {
         }
     }
 
-    /// The tables whose topics may differ from them, with their names. Most doubts matter only for a
-    /// topic that is meant to be a copy. Any other is a history of changes, and that is still right.
-    fn doubted_tables(&self) -> impl Iterator<Item = (Oid, String, Doubt)> {
-        self.tables.chosen().filter_map(|(table, state)| {
-            let doubt = state.doubt?;
-            let is_copy =
-                state.topic.as_ref().is_some_and(|topic| self.destination.is_copy(&topic.name));
-            let always_matters = matches!(doubt, Doubt::MissedChanges | Doubt::DifferentRows);
-            (is_copy || always_matters).then(|| (table.oid, table.full_name(), doubt))
-        })
-    }
-
-    /// Whether a table's topic is meant to be a copy, and has records that can replace each other.
-    pub(super) fn is_keyed_copy(&self, oid: Oid) -> bool {
-        let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
-        binding.is_some_and(|topic| topic.keyed && self.destination.is_copy(&topic.name))
-    }
-
-    fn repair_doubted_tables(&mut self) {
-        for (oid, name, doubt) in Vec::from_iter(self.doubted_tables()) {
-            let is_wanted = match doubt {
-                // The capture has written the placeholder itself.
-                Doubt::MissingValue if self.options.snapshots != Snapshots::Never => true,
-                // An Iceberg table may lack rows because they were erased.
-                Doubt::DifferentTable => false,
-                _ => self.options.repairs_by_itself,
-            };
-            // Rows without keys cannot be replaced.
-            let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
-            if is_wanted && binding.is_some_and(|topic| topic.keyed) {
-                let reason = format!("{} {}", OnOneLine(&name), doubt.words());
-                tracing::info!(capture = self.job.name, reason, "the capture repairs a table");
-                self.tables.begin_snapshot(oid, true);
-            }
-        }
-    }
-
     pub(super) fn update_report(&self) {
-        let doubted = self.doubted_tables().take(REPORTED_MAX);
-        let differences = doubted
-            .map(|(_, name, doubt)| format!("{} {}", OnOneLine(&name), doubt.words()))
-            .collect();
+        let differences = self.mismatches().iter().take(REPORTED_MAX).map(Mismatch::text).collect();
         let tables = self.tables.chosen().count();
         let ordered = self.job.capture.repair.iter().flat_map(|repair| &repair.tables);
         let mut unknown_tables = BTreeSet::from_iter(ordered.cloned());
@@ -224,22 +189,22 @@ impl Session<'_> {
             for (table, _) in self.tables.chosen() {
                 unknown_tables.remove(&table.full_name());
             }
+            for notes in self.tables.notes.topics().values().filter(|notes| notes.is_dismissed) {
+                unknown_tables.remove(&format!("{}.{}", notes.table.0, notes.table.1));
+            }
         }
 
         let mut report = self.job.report.lock();
         if report.failure.is_none() {
-            report.phase =
-                if self.tables.unread.is_empty() { Phase::Streaming } else { Phase::Snapshot };
+            report.phase = if self.is_in_snapshot() { Phase::Snapshot } else { Phase::Streaming };
         }
         report.tables = tables;
         report.unread_tables = self.tables.unread.len();
         report.differences = differences;
+        report.differences.splice(..0, self.trouble_lines().into_iter().take(REPORTED_MAX));
         report.omissions = self.upkeep.omissions.iter().cloned().collect();
-        for name in self.upkeep.unpublished.iter().take(REPORTED_MAX) {
-            report
-                .omissions
-                .push(format!("the table {}, which the publication lacks", OnOneLine(name)));
-        }
+        let unpublished = self.upkeep.unpublished.iter().take(REPORTED_MAX);
+        report.omissions.extend(unpublished.map(|what| OnOneLine(what).to_string()));
         report.repair.clone_from(&self.position.repair);
         report.unknown_tables = Vec::from_iter(unknown_tables);
     }

@@ -12,6 +12,27 @@ use vltava_protocol::types::host_port;
 /// The beginning of a certificate or a key in the format PEM.
 const PEM: &str = "-----BEGIN";
 
+/// Parameters that addresses often have, and that mean nothing to a capture.
+const IGNORED: [&str; 9] = [
+    "application_name",
+    "connect_timeout",
+    "gssencmode",
+    "keepalives",
+    "keepalives_count",
+    "keepalives_idle",
+    "keepalives_interval",
+    "sslnegotiation",
+    "target_session_attrs",
+];
+
+/// Whether a login with SCRAM is bound to the server's certificate, so that nobody can pass it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChannelBinding {
+    Off,
+    IfOffered,
+    Required,
+}
+
 /// Whether a connection has TLS. Unlike other clients of PostgreSQL, a capture verifies the server's
 /// certificate in every mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +53,7 @@ pub(crate) struct Database {
     pub(crate) user: String,
     password: Option<String>,
     pub(crate) tls: Tls,
+    pub(crate) channel_binding: ChannelBinding,
     /// The authorities to trust: their text, or a file on the brokers.
     authorities: Option<String>,
     /// The client's certificate and its key, as texts.
@@ -48,12 +70,15 @@ impl Database {
 
         // Nobody can listen in on the way to this machine, whose database seldom has a valid certificate.
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let authorities = given.text("database.sslrootcert");
+        let root = given.text("database.sslrootcert");
+        let channel_binding = read_channel_binding(given);
+        let asks_for_tls = root.is_some() || channel_binding == ChannelBinding::Required;
+        let authorities = root.filter(|root| root != "system");
         let has_own_authority = authorities.is_some();
         let tls = given.choice(
             "database.sslmode",
             &[
-                ("default", if is_local && !has_own_authority { Tls::Off } else { Tls::Required }),
+                ("default", if is_local && !asks_for_tls { Tls::Off } else { Tls::Required }),
                 ("disable", Tls::Off),
                 ("allow", Tls::IfOffered),
                 ("prefer", Tls::IfOffered),
@@ -63,6 +88,11 @@ impl Database {
                 ("verify-full", Tls::Required),
             ],
         );
+        for name in IGNORED {
+            if given.text(&format!("database.{name}")).is_some() {
+                given.note(format!("The connection's parameter {name} is ignored."));
+            }
+        }
 
         Self {
             host,
@@ -71,6 +101,7 @@ impl Database {
             user: given.required(USER),
             password: given.text(PASSWORD),
             tls,
+            channel_binding,
             authorities,
             identity: read_identity(given),
             key_password: given.text("database.sslpassword"),
@@ -126,6 +157,11 @@ impl Database {
         self.password.as_deref().ok_or_else(|| Failure::Refused(missing.to_owned()))
     }
 
+    /// Whether `database.sslrootcert` is a path, and not the text of certificates.
+    pub(crate) fn has_authorities_on_brokers(&self) -> bool {
+        self.authorities.as_ref().is_some_and(|authorities| !authorities.contains(PEM))
+    }
+
     /// The settings of TLS, under the names that Kafka's clients have for them.
     pub(crate) fn tls_settings(&self) -> BTreeMap<&'static str, String> {
         let mut settings = BTreeMap::new();
@@ -133,7 +169,7 @@ impl Database {
             settings.insert("ssl.endpoint.identification.algorithm", String::new());
         }
         if let Some(authorities) = &self.authorities {
-            let is_text = authorities.contains(PEM);
+            let is_text = !self.has_authorities_on_brokers();
             let key =
                 if is_text { "ssl.truststore.certificates" } else { "ssl.truststore.location" };
             settings.insert("ssl.truststore.type", "PEM".to_owned());
@@ -147,6 +183,18 @@ impl Database {
         }
         settings
     }
+}
+
+/// An address has this setting under one name, and a connector under another.
+fn read_channel_binding(given: &mut Given) -> ChannelBinding {
+    const OF_CONNECTOR: &str = "database.channelBinding";
+    let key = if given.has(OF_CONNECTOR) { OF_CONNECTOR } else { "database.channel_binding" };
+    let choices = [
+        ("prefer", ChannelBinding::IfOffered),
+        ("require", ChannelBinding::Required),
+        ("disable", ChannelBinding::Off),
+    ];
+    given.choice(key, &choices)
 }
 
 /// Reads the client's certificate and key. Neither may be a file on the brokers, with which a capture

@@ -23,16 +23,21 @@ use crate::events::form::Format;
 use crate::events::masks::Masks;
 use crate::events::unwrap::Unwrap;
 use crate::postgres::catalog::{Column, Table};
+use crate::postgres::listing::Published;
 use crate::values::Modes;
 use vltava_protocol::captures::{PUBLICATION, SLOT, Settings};
 use vltava_protocol::types::{Millis, list_items};
 
 const CHECKED_ROWS_PER_SECOND: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+const DAY_MS: Millis = 24 * 3_600_000;
+const CHECK_INTERVAL: &str = "verify.interval.ms";
 /// The setting with the expressions that may match nothing.
 const UNMATCHED: &str = "unmatched.expressions";
 
 /// All that a capture's settings say.
 pub(crate) struct Options {
+    /// Whether the settings are those of a connector, whose consumers expect Debezium's records.
+    pub(crate) is_connector: bool,
     pub(crate) database: Database,
     pub(crate) slot: String,
     /// Whether standbys may keep a copy of the slot. That needs PostgreSQL 17.
@@ -45,7 +50,10 @@ pub(crate) struct Options {
     pub(crate) repairs_by_itself: bool,
     /// The time between two scheduled checks; `None` if there are none.
     pub(crate) check_interval_ms: Option<Millis>,
-    /// The most rows of the database, or records of a topic, that a check reads in a second.
+    /// Whether the first of them is due at once, and not only after that time.
+    pub(crate) checks_at_once: bool,
+    /// The most rows of the database, or records of a topic, that a check reads in a second. It also
+    /// limits a repair that the capture has begun by itself.
     pub(crate) checked_rows_per_second: NonZeroU32,
     pub(crate) topics: Topics,
     pub(crate) schemas: Filter,
@@ -53,7 +61,7 @@ pub(crate) struct Options {
     pub(crate) columns: Filter,
     /// The expressions of other settings that may match nothing, such as one for a future column.
     unmatched: Patterns,
-    /// The stream never has generated columns. This says whether snapshots do.
+    /// Whether snapshots have the generated columns that the stream lacks.
     pub(crate) reads_generated_columns: bool,
     /// The entries of `message.key.columns`: tables, and the columns that make their keys.
     pub(crate) custom_keys: Vec<(Patterns, Patterns)>,
@@ -100,8 +108,10 @@ impl Options {
         let has_avro = key_format.is_avro || value_format.is_avro;
         let adjustments = [("none", has_avro), ("avro", true)];
         let Transforms { unwrap, routers } = Transforms::read(given);
+        let repairs_by_itself = given.flag("repair.automatically", false);
 
         let mut options = Self {
+            is_connector: given.has("connector.class"),
             database: Database::read(given),
             slot: read_slot(given),
             slot_fails_over: given.flag("slot.failover", false),
@@ -116,8 +126,9 @@ impl Options {
                     ("when_needed", Snapshots::WhenNeeded),
                 ],
             ),
-            repairs_by_itself: given.flag("repair.automatically", false),
-            check_interval_ms: read_check_interval(given),
+            repairs_by_itself,
+            checks_at_once: given.has(CHECK_INTERVAL),
+            check_interval_ms: read_check_interval(given, repairs_by_itself),
             checked_rows_per_second: given
                 .number("verify.rows.per.second", CHECKED_ROWS_PER_SECOND),
             topics: Topics::read(given, routers),
@@ -152,33 +163,6 @@ impl Options {
         }
         options.notes = std::mem::take(&mut given.notes);
         Ok(options)
-    }
-
-    /// The setting that `settings`, from which these options were read, lack although they make tables
-    /// of last values: without it, those would get defaults in place of nulls, and nobody has said so.
-    pub(crate) fn open_choice_of_nulls(&self, settings: &Settings) -> Option<String> {
-        const REPLACES: &str = "replace.null.with.default";
-        let makes_copies = settings.iter().any(|(key, value)| {
-            key.starts_with("topic.creation.")
-                && key.ends_with(".iceberg.mode")
-                && value.trim() == "last"
-        });
-        if !makes_copies {
-            return None;
-        }
-
-        let of_converter = format!("value.converter.{REPLACES}");
-        let is_chosen = settings.contains_key(&of_converter)
-            || settings.contains_key("value.converter.ignore.default.for.nullables");
-        if self.value_format.replaces_nulls && !is_chosen {
-            return Some(of_converter);
-        }
-
-        self.unwrap.as_ref().filter(|unwrap| unwrap.writes_defaults())?;
-        let (key, _) =
-            settings.iter().find(|(_, class)| class.ends_with(".ExtractNewRecordState"))?;
-        let of_unwrap = format!("{}.{REPLACES}", key.strip_suffix(".type")?);
-        (!settings.contains_key(&of_unwrap)).then_some(of_unwrap)
     }
 
     /// Whether the settings choose a table.
@@ -222,13 +206,13 @@ impl Options {
         expressions.filter(|it| allowed.iter().all(|other| other.text != it.text)).collect()
     }
 
-    /// A table with only the columns that a snapshot reads. `column_list` is that of the publication.
-    pub(crate) fn readable_part(
-        &self,
-        mut table: Table,
-        column_list: Option<&Vec<String>>,
-    ) -> Table {
-        table.columns.retain(|column| {
+    /// A table with only the columns that a snapshot reads. A generated column that the stream has
+    /// then counts as an ordinary one.
+    pub(crate) fn readable_part(&self, mut table: Table, published: Option<&Published>) -> Table {
+        let column_list = published.and_then(|published| published.column_list.as_ref());
+        let streams_generated = published.is_some_and(|published| published.has_generated_columns);
+        table.columns.retain_mut(|column| {
+            column.is_generated &= column.is_virtual || !streams_generated;
             let is_published = column_list.is_none_or(|names| names.contains(&column.name));
             is_published && (self.reads_generated_columns || !column.is_generated)
         });
@@ -264,11 +248,10 @@ fn read_slot(given: &mut Given) -> String {
     slot
 }
 
-fn read_check_interval(given: &mut Given) -> Option<Millis> {
-    const KEY: &str = "verify.interval.ms";
-    let interval_ms: Millis = given.number(KEY, 0);
+fn read_check_interval(given: &mut Given, repairs_by_itself: bool) -> Option<Millis> {
+    let interval_ms = given.number(CHECK_INTERVAL, if repairs_by_itself { DAY_MS } else { 0 });
     if interval_ms != 0 && interval_ms < 1_000 {
-        given.refuse(KEY, "must be 0, or at least 1000");
+        given.refuse(CHECK_INTERVAL, "must be 0, or at least 1000");
     }
     (interval_ms != 0).then_some(interval_ms)
 }

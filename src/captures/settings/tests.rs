@@ -40,22 +40,29 @@ fn a_setting_that_only_tunes_debezium_is_ignored_with_a_note() {
 }
 
 #[test]
-fn a_copy_gets_defaults_for_nulls_only_by_choice() {
-    let open = |changes: &[(&str, &str)]| options(changes).open_choice_of_nulls(&settings(changes));
-    let copy = ("topic.creation.default.iceberg.mode", "last");
-    let key = "value.converter.replace.null.with.default";
-    assert_eq!(open(&[]), None);
-    assert_eq!(open(&[copy]).as_deref(), Some(key));
-    assert_eq!(open(&[copy, (key, "true")]).or(open(&[copy, (key, "false")])), None);
+fn a_row_gets_defaults_for_nulls_only_by_choice() {
+    let replaces = |changes: &[(&str, &str)]| options(changes).value_format.replaces_nulls;
+    assert!(!replaces(&[]) && !replaces(&[("value.converter", "avro")]));
+    assert!(replaces(&[("value.converter.replace.null.with.default", "true")]));
+    assert!(replaces(&[("value.converter.ignore.default.for.nullables", "false")]));
+    assert!(options(&[]).key_format.replaces_nulls);
 
-    let rewritten = open(&[
-        copy,
-        (key, "false"),
+    let rewriting = options(&[
         ("transforms", "flat"),
         ("transforms.flat.type", "io.debezium.transforms.ExtractNewRecordState"),
         ("transforms.flat.delete.tombstone.handling.mode", "rewrite"),
     ]);
-    assert_eq!(rewritten.as_deref(), Some("transforms.flat.replace.null.with.default"));
+    assert!(!rewriting.unwrap.unwrap().writes_defaults());
+}
+
+#[test]
+fn the_parameters_of_an_address_mean_what_they_do_to_other_clients() {
+    let database =
+        |key, value| options(&[("database.hostname", "localhost"), (key, value)]).database;
+    let system = database("database.sslrootcert", "system");
+    assert!(system.tls == Tls::Required && system.tls_settings().is_empty());
+    assert_eq!(database("database.channel_binding", "require").tls, Tls::Required);
+    assert_eq!(database("database.connect_timeout", "10").tls, Tls::Off);
 }
 
 #[test]

@@ -72,8 +72,14 @@ impl Topics {
         with_underscores(&[&self.prefix, schema, table].join(&self.delimiter), TOPIC_CHARACTERS)
     }
 
-    /// The topic `name` as the capture creates it. `has_keys` says whether its records have keys.
-    pub(crate) fn creatable(&self, name: &str, has_keys: bool) -> CreatableTopic {
+    /// Whether the capture would create the topic `name` as a copy, if its records have keys.
+    pub(crate) fn makes_copy(&self, name: &str) -> bool {
+        let settings = self.settings_of(name);
+        settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+            || settings.get("iceberg.mode").is_some_and(|mode| mode.trim() == "last")
+    }
+
+    fn settings_of(&self, name: &str) -> Settings {
         let is_member = |group: &&Group| {
             group.included.as_ref().is_some_and(|patterns| patterns.matches(name))
                 && !group.excluded.as_ref().is_some_and(|patterns| patterns.matches(name))
@@ -82,6 +88,12 @@ impl Topics {
         if let Some(group) = self.groups.iter().find(is_member) {
             settings.extend(group.settings.clone());
         }
+        settings
+    }
+
+    /// The topic `name` as the capture creates it. `has_keys` says whether its records have keys.
+    pub(crate) fn creatable(&self, name: &str, has_keys: bool) -> CreatableTopic {
+        let mut settings = self.settings_of(name);
 
         // Neither compaction nor a table of last values takes a record without a key.
         if !has_keys {

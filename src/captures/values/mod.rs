@@ -183,6 +183,58 @@ impl Kind {
     }
 }
 
+impl Kind {
+    /// Whether [`Self::loses`] can be true.
+    pub(crate) const fn may_lose(&self) -> bool {
+        matches!(
+            self,
+            Self::Decimal { mode: DecimalMode::Precise, .. }
+                | Self::Timestamp(Unit::Nanos)
+                | Self::Interval { is_text: false }
+                | Self::Array(_)
+        )
+    }
+
+    /// Whether the converted value cannot tell what `text` was: a decimal that is no number, a time
+    /// beyond the range of its unit, or an array that does not begin at the index 1.
+    pub(crate) fn loses(&self, text: &str) -> bool {
+        match self {
+            Self::Decimal { mode: DecimalMode::Precise, .. } => text.ends_with(['N', 'y']),
+            Self::Timestamp(Unit::Nanos) | Self::Interval { is_text: false } => {
+                let is_extreme =
+                    matches!(self.convert(text), Some(Datum::Int(i64::MIN | i64::MAX)));
+                is_extreme && !text.ends_with("infinity")
+            }
+            Self::Array(element) => {
+                text.starts_with('[')
+                    || (element.may_lose() && has_element(text, |item| element.loses(item)))
+            }
+            _ => false,
+        }
+    }
+
+    pub(crate) fn has_labels(&self) -> bool {
+        match self {
+            Self::Array(element) => element.has_labels(),
+            kind => matches!(kind, Self::Enum(_)),
+        }
+    }
+
+    /// Whether `text` has a label that is none of this enum's.
+    pub(crate) fn lacks_label(&self, text: &str) -> bool {
+        match self {
+            Self::Enum(labels) => labels.iter().all(|label| label != text),
+            Self::Array(element) => has_element(text, |item| element.lacks_label(item)),
+            _ => false,
+        }
+    }
+}
+
+/// Whether the text of an array has an element that passes `test`.
+fn has_element(text: &str, test: impl Fn(&str) -> bool) -> bool {
+    lists::array(text).into_iter().flatten().flatten().any(|item| test(&item))
+}
+
 impl BinaryMode {
     fn convert(self, bytes: Cow<'_, [u8]>) -> Datum<'_> {
         match self {

@@ -1,8 +1,9 @@
 //! Tests the conversion of values. Unless a test says otherwise, it expects what Debezium 3.7.1 wrote.
 
-use super::Kind;
 use super::decimals::unscaled_bytes;
 use super::schema::Datum;
+use super::times::Unit;
+use super::{DecimalMode, Kind};
 use crate::testing::{options, types_with_array};
 
 /// The modifier of a type without a length or a precision.
@@ -140,5 +141,22 @@ fn an_unknown_type_is_left_out_unless_it_is_wanted() {
 fn a_text_of_another_type_is_refused() {
     for name in ["int2", "numeric", "bytea", "date", "timestamptz", "interval", "point", "int4[]"] {
         assert_eq!(kind(&[], name, PLAIN).unwrap().convert("70000 words"), None, "{name}");
+    }
+}
+
+#[test]
+fn a_value_that_its_record_cannot_hold_is_lost() {
+    let decimal = Kind::Decimal { mode: DecimalMode::Precise, digits: None };
+    let decimals = Kind::Array(Box::new(decimal.clone()));
+    let nanos = Kind::Timestamp(Unit::Nanos);
+    let cases = [
+        (&decimal, "1.5", "NaN"),
+        (&decimal, "-2", "-Infinity"),
+        (&decimals, "{1,NULL}", "{1,NaN}"),
+        (&decimals, "{}", "[0:0]={1}"),
+        (&nanos, "infinity", "9999-12-31 00:00:00"),
+    ];
+    for (kind, kept, lost) in cases {
+        assert!(kind.may_lose() && !kind.loses(kept) && kind.loses(lost), "{lost}");
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::folder::Folder;
 use crate::iceberg::metadata::Metadata;
+use crate::mark::Mark;
 use crate::table::mark_in;
 use crate::writer::masked_tags;
 use vltava_metadata::tables;
@@ -165,7 +166,10 @@ impl Reader<'_> {
                 format!(r#"{{"metadata-location":{},"config":{{}},"metadata":"#, json!(url));
             match (Folder { lake, url: entry.folder.clone() }).find(url).await {
                 Ok(Some(file)) => {
-                    check_masks(&file, &masked_tags(&context.image(), &entry.topic))?;
+                    let metadata = serde_json::from_slice::<Metadata>(&file).ok();
+                    let mark = metadata.and_then(|metadata| mark_in(&metadata).ok());
+                    check_masks(mark.as_ref(), &masked_tags(&context.image(), &entry.topic))?;
+                    mark.as_ref().map_or(Ok(()), check_refill)?;
                     return Ok([json_prefix.as_bytes(), &file, b"}"].concat());
                 }
                 // Later commits have removed the file meanwhile, so try the newer entry.
@@ -177,12 +181,22 @@ impl Reader<'_> {
     }
 }
 
-/// Refuses the table with this metadata `file` if rows of it have fields of the `masked_tags` in clear.
-fn check_masks(file: &[u8], masked_tags: &BTreeSet<String>) -> Result<(), Answer> {
+/// Refuses a table that is being filled again, since a query would get only a part of its rows.
+fn check_refill(mark: &Mark) -> Result<(), Answer> {
+    match mark.offsets_to_refill() {
+        0 => Ok(()),
+        lacking => Err(unavailable(&format!(
+            "The table is being filled again for a new mask, and still lacks {lacking} offsets. Try \
+             again later: `vltava tables` shows how far it is"
+        ))),
+    }
+}
+
+/// Refuses the table with this `mark` if rows of it have fields of the `masked_tags` in clear.
+fn check_masks(mark: Option<&Mark>, masked_tags: &BTreeSet<String>) -> Result<(), Answer> {
     if masked_tags.is_empty() {
         return Ok(());
     }
-    let mark = serde_json::from_slice::<Metadata>(file).ok().and_then(|it| mark_in(&it).ok());
     let mark = mark.ok_or_else(|| unavailable("The table does not tell what its rows mask"))?;
     let Some(tag) = mark.unmasked_tag(masked_tags) else { return Ok(()) };
     let why = format!(
@@ -190,4 +204,21 @@ fn check_masks(file: &[u8], masked_tags: &BTreeSet<String>) -> Result<(), Answer
          to iceberg.unmasked.tags: see docs/lake/tables.md"
     );
     Err(error(403, "ForbiddenException", &why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_is_refused_until_its_refill_ends() {
+        let mut mark = Mark { refill_ends: [(0, 5), (1, 2)].into(), ..Mark::default() };
+        mark.positions.entry(0).or_default().offset = 9;
+        let refusal = check_refill(&mark).err().unwrap();
+        assert_eq!(refusal.status, 503);
+        assert!(String::from_utf8_lossy(&refusal.body).contains("lacks 2 offsets"));
+
+        mark.follow_refill(true);
+        assert!(check_refill(&mark).is_ok());
+    }
 }

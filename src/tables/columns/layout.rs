@@ -21,7 +21,7 @@ const COLUMNS_MAX: i32 = 4_000;
 const NAME_CHARS_MAX: usize = 200;
 /// The suffix of the keys of a field that is stored as JSON text. It keeps such a field out of a
 /// column of plain texts, in which nobody could tell the two apart.
-const AS_JSON: &str = " as JSON";
+pub(super) const AS_JSON: &str = " as JSON";
 /// The key that marks a column whose field was missing in a version of its Protobuf message. The
 /// field's number may have been given to another field.
 const DROPPED: &str = "was dropped";
@@ -306,7 +306,7 @@ fn remember(keys: &mut Keys, member: &Member) {
 }
 
 /// Whether a column is one such as `price_2`, which the field `price` gets when its type changes.
-fn is_further_column(column: &str, field: &str) -> bool {
+pub(super) fn is_further_column(column: &str, field: &str) -> bool {
     column.rsplit_once('_').is_some_and(|(stem, end)| stem == field && end.parse::<u16>().is_ok())
 }
 
@@ -355,7 +355,7 @@ const fn widens(old: Scalar, new: Scalar) -> bool {
 ///
 /// Engines ignore the case of names, and take a dot for a step into a struct. A name that another
 /// of the `members` has as it is stays free for that member.
-fn free_name(fields: &[Field], members: &[Member], wanted: &str) -> String {
+pub(super) fn free_name(fields: &[Field], members: &[Member], wanted: &str) -> String {
     let letters = wanted.chars().take(NAME_CHARS_MAX);
     let stem = String::from_iter(letters.map(|c| if c.is_alphanumeric() { c } else { '_' }));
     let taken = BTreeSet::from_iter(fields.iter().map(|field| field.name.to_lowercase()));

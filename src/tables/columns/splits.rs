@@ -5,7 +5,7 @@
 //! a new column, and show their old values in one that was dropped and added again.
 //! All that the writer sees is a row that has other columns than the last one.
 
-use super::layout::{Layout, Sources};
+use super::layout::{AS_JSON, Layout, Sources, free_name, is_further_column};
 use crate::iceberg::schema::Field;
 use crate::rows::RECORD_KEY;
 use vltava_protocol::types::Millis;
@@ -15,6 +15,10 @@ pub(crate) const COLUMNS_CHANGED_AT: &str = "vltava.columns-changed-at";
 /// The key that marks a column which the last row from the database lacked. With it, a column that
 /// was dropped long ago is not taken for the old half of a new one.
 const ABSENT: &str = "was absent";
+/// The parts by which the reasons are recognized. Tables store them, so they must not change.
+const SPLIT: &str = "which older rows still use";
+const ADDED_AGAIN: &str = "was added again, and older rows have its former values";
+const LACKING_DEFAULT: &str = "older rows lack the default of the new column";
 
 /// A row from a database.
 pub(crate) struct Row<'a> {
@@ -64,9 +68,7 @@ pub(crate) fn find(
             }
             Some(_) if !is_late && keys.contains(ABSENT) => {
                 keys.remove(ABSENT);
-                reasons.push(format!(
-                    "the column {name} was added again, and older rows have its former values"
-                ));
+                reasons.push(format!("the column {name} {ADDED_AGAIN}"));
             }
             None if !keys.contains(ABSENT) => {
                 missing.get_or_insert(name);
@@ -83,15 +85,76 @@ pub(crate) fn find(
     }
     if let Some((added, missing)) = added.zip(missing) {
         reasons.retain(|why| *why != lacks_default(added));
-        reasons.push(format!(
-            "new rows have the column {added} instead of {missing}, which older rows still use"
-        ));
+        reasons.push(format!("new rows have the column {added} instead of {missing}, {SPLIT}"));
     }
     reasons
 }
 
 fn lacks_default(column: &str) -> String {
-    format!("older rows lack the default of the new column {column}")
+    format!("{LACKING_DEFAULT} {column}")
+}
+
+/// Whether [`find`] has given this `reason`.
+pub(crate) fn is_reason(reason: &str) -> bool {
+    is_split(reason) || reason.ends_with(ADDED_AGAIN) || reason.starts_with(LACKING_DEFAULT)
+}
+
+/// Whether a `reason` says that new rows have another column than older ones.
+pub(crate) fn is_split(reason: &str) -> bool {
+    reason.ends_with(SPLIT)
+}
+
+/// Whether a row with these `sources` has other columns than the database has now.
+pub(crate) fn has_former_columns(layout: &Layout, sources: &Sources) -> bool {
+    layout.schema.fields.iter().any(|column| {
+        let Some(keys) = layout.keys.get(&column.id) else { return false };
+        !keys.iter().any(|key| key.starts_with(RECORD_KEY))
+            && keys.contains(ABSENT) == sources.contains_key(&column.id)
+    })
+}
+
+/// Gives each column that a field has got for another type the name of the field's former column. No
+/// row may use that any more. Returns whether a name has changed.
+///
+/// The former column stays under another name, since an erasure must find its values in old files.
+pub(crate) fn restore_names(layout: &mut Layout) -> bool {
+    let Layout { schema, keys, .. } = layout;
+    let is_absent = |column: &Field| keys.get(&column.id).map(|keys| keys.contains(ABSENT));
+    let is_same_field = |one: &Field, other: &Field| match (keys.get(&one.id), keys.get(&other.id))
+    {
+        (Some(one), Some(other)) => {
+            one.iter().any(|key| other.iter().any(|other| without_json(other) == without_json(key)))
+        }
+        _ => false,
+    };
+
+    let fields = &mut schema.fields;
+    let mut has_renamed = false;
+    for former in 0..fields.len() {
+        if is_absent(&fields[former]) != Some(true) {
+            continue;
+        }
+        let name = fields[former].name.clone();
+        let aside = format!("{name}_former");
+        let is_successor = |column: &Field| {
+            let has_spare_name = is_further_column(&column.name, &name)
+                || column.name == aside
+                || is_further_column(&column.name, &aside);
+            has_spare_name
+                && is_absent(column) == Some(false)
+                && is_same_field(column, &fields[former])
+        };
+        let Some(present) = fields.iter().position(is_successor) else { continue };
+
+        fields[present].name = name;
+        fields[former].name = free_name(fields, &[], &aside);
+        has_renamed = true;
+    }
+    has_renamed
+}
+
+fn without_json(key: &str) -> &str {
+    key.trim_end_matches(AS_JSON)
 }
 
 #[cfg(test)]
@@ -103,12 +166,16 @@ mod tests {
     /// its name ends with `$`. Those that begin with `#` are in the key, and those
     /// with `=` have a default. A version that begins with `<` is older than all others.
     fn reasons(versions: &[&str]) -> Vec<String> {
+        follow(&mut Layout::default(), versions)
+    }
+
+    /// Like [`reasons`], for a table that has this `layout`.
+    fn follow(layout: &mut Layout, versions: &[&str]) -> Vec<String> {
         let member = |name: &str| {
             let scalar = if name.ends_with('$') { Scalar::String } else { Scalar::Long };
             Member::named(name.trim_matches(['$', '#', '=']), Shape::Scalar(scalar))
         };
 
-        let mut layout = Layout::default();
         let mut reasons = Vec::new();
         let mut changed_at = None;
         for version in versions {
@@ -122,8 +189,8 @@ mod tests {
             let may_have_default =
                 &|position: usize| version.contains(&format!("{}=", members[position].name));
             let row = Row { sources: &sources, timestamp, may_have_default };
-            reasons.extend(find(&layout, &mut next, &row, &mut changed_at));
-            layout = next;
+            reasons.extend(find(layout, &mut next, &row, &mut changed_at));
+            *layout = next;
         }
         reasons
     }
@@ -155,5 +222,22 @@ mod tests {
     fn a_new_type_or_name_splits_a_column() {
         assert!(reasons(&["#id a", "#id a$"])[0].contains("column a_2 instead of a,"));
         assert!(reasons(&["#id a", "#id b"])[0].contains("column b instead of a,"));
+    }
+
+    #[test]
+    fn a_column_with_a_new_type_gets_the_name_of_the_former_one() {
+        let mut layout = Layout::default();
+        let mut columns_after = |versions: &[&str]| {
+            follow(&mut layout, versions);
+            restore_names(&mut layout);
+            let columns = layout.schema.fields.iter().skip(2);
+            let texts = columns.map(|it| format!("{} {:?}", it.name, it.kind.scalar().unwrap()));
+            Vec::from_iter(texts).join(", ")
+        };
+        assert_eq!(columns_after(&["#id a", "#id a$"]), "a_former Long, a String");
+        assert_eq!(columns_after(&["#id a$"]), "a_former Long, a String");
+        assert_eq!(columns_after(&["#id a"]), "a Long, a_former String");
+        // Another field may happen to have such a name.
+        assert_eq!(columns_after(&["#id a_2"]), "a Long, a_former String, a_2 Long");
     }
 }

@@ -2,9 +2,10 @@
 //! Each file that has such a row is replaced by a copy without it, and then all earlier snapshots
 //! and files are deleted.
 //!
-//! An erasure remembers only which files it has searched. So after an interruption, it is finished
-//! by ordering it again.
+//! The values to erase are stored nowhere. So after an interruption, an erasure is finished by
+//! ordering it again. `notes` keeps the erased records out of a table that is filled again.
 
+mod notes;
 mod search;
 
 use std::collections::BTreeSet;
@@ -12,14 +13,17 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+pub(crate) use self::notes::Erased;
+use self::notes::Notes;
 use self::search::{Targets, Values};
 use crate::Result;
 use crate::actor::compute;
 use crate::catalog::Entries;
 use crate::commit::{Change, Moment};
 use crate::iceberg::manifest::{DATA, Manifest};
-use crate::iceberg::metadata::MAIN;
+use crate::iceberg::metadata::{MAIN, Properties};
 use crate::last::LiveDataFile;
+use crate::mark::Kind;
 use crate::retention::GC_ENABLED;
 use crate::stored::Stored;
 use crate::table::{Table, is_own};
@@ -27,6 +31,14 @@ use vltava_protocol::tables::{METADATA_ENDING, file_name, sequence_in};
 
 /// The table's property with the time of its last erasure.
 pub(crate) const ERASED_AT: &str = "vltava.erased-at";
+
+/// The same time, as long as all erasures of the table have left notes.
+const NOTED_AT: &str = "vltava.erased-noted-at";
+
+/// Whether rows were erased from a table with these `properties` that a new filling would bring back.
+pub(crate) fn has_unnoted_erasure(properties: &Properties) -> bool {
+    properties.get(ERASED_AT) != properties.get(NOTED_AT)
+}
 
 /// An erasure that is under way.
 pub(crate) struct Erasure {
@@ -43,6 +55,8 @@ pub(crate) struct Erasure {
     rows: usize,
     /// The columns in which rows that stay have one of the values.
     traces: BTreeSet<String>,
+    /// Whether each erased row has told which record it was made of.
+    is_noted: bool,
 }
 
 impl Erasure {
@@ -68,6 +82,7 @@ impl Erasure {
             searched_files: BTreeSet::new(),
             rows: 0,
             traces: BTreeSet::new(),
+            is_noted: true,
         })
     }
 
@@ -130,7 +145,7 @@ impl Erasure {
 
         // Earlier snapshots still have the rows, so delete them with their files.
         if self.executes {
-            table.drop_history(moment()).await?;
+            table.drop_history(moment(), self.is_noted).await?;
         }
         Ok(Some(self.report(&table.name, &table.entry.topic)))
     }
@@ -147,13 +162,23 @@ impl Erasure {
     ) -> Result<Option<Change>> {
         let deleted = table.deleted(&data_file).await?;
         let mut erased = Vec::new();
+        let mut notes = Notes::new();
+        let has_keys = table.mark.kind == Kind::Last;
         let mut stored = Stored::open(&table.folder, &data_file.file).await?;
         while let Some(group) = stored.next().await? {
             let values = self.values.clone();
             let targets = targets.clone();
             let deleted = deleted[group.rows.clone()].to_vec();
-            let (matches, traces) =
-                compute(move || values.search(&group, &targets, &deleted)).await??;
+            let searching = compute(move || -> Result<_> {
+                let (matches, traces) = values.search(&group, &targets, &deleted)?;
+                let records = notes::records_of(&group, &matches, &deleted, has_keys)?;
+                Ok((matches, traces, records))
+            });
+            let (matches, traces, records) = searching.await??;
+            self.is_noted &= records.is_some();
+            for (partition, noted) in records.into_iter().flatten() {
+                notes.entry(partition).or_default().push(noted);
+            }
             erased.extend(matches);
             self.traces.extend(traces);
         }
@@ -176,6 +201,8 @@ impl Erasure {
             return Ok(None);
         }
 
+        // The notes come first: once the rows are gone, nothing tells which records they were.
+        table.store_notes(&notes).await?;
         let change = table.rewrite(vec![data_file], &erased).await?;
         Ok(Some(change))
     }
@@ -219,13 +246,17 @@ impl<E: Entries> Table<'_, E> {
     }
 
     /// Expires all snapshots, and deletes every file that the new snapshot does not need. Fails
-    /// unless a listing afterwards shows that no such file is left.
-    async fn drop_history(&mut self, moment: Moment) -> Result<()> {
+    /// unless a listing afterwards shows that no such file is left. `is_noted` says that all rows
+    /// of this erasure have notes.
+    async fn drop_history(&mut self, moment: Moment, is_noted: bool) -> Result<()> {
         let mut change = self.no_change();
         change.expired.extend(self.metadata.snapshots.iter().map(|snapshot| snapshot.snapshot_id));
         // The writers' state (the mark) records up to which sequence number snapshots have expired.
         change.mark.expired = self.metadata.last_sequence_number;
         change.properties.insert(ERASED_AT.to_owned(), moment.now.to_string());
+        if is_noted && !has_unnoted_erasure(&self.metadata.properties) {
+            change.properties.insert(NOTED_AT.to_owned(), moment.now.to_string());
+        }
         self.commit(&change, moment).await?;
 
         // Collect the names of all files that the one remaining snapshot uses.

@@ -12,7 +12,7 @@ use vltava_schemas::typed::{Scalar, Shape};
 /// The table's property with the form of the last key.
 pub(crate) const KEY_FORM: &str = "vltava.key-form";
 /// The reason why the table may have stale rows after a change of the form.
-pub(super) const CHANGED: &str =
+pub(crate) const CHANGED: &str =
     "the key has other fields or another encoding than before, so earlier rows are not replaced";
 
 /// The form of the keys that a table has got lately.

@@ -9,7 +9,7 @@ use crate::truncation::{Order, Origin, UNCERTAIN};
 use vltava_protocol::extensions::header::{OUTDATED, REPAIR};
 use vltava_schemas::typed::{Cell, Scalar};
 
-const LEFT_OUT: &str = "Debezium has left out a value: set REPLICA IDENTITY FULL";
+pub(crate) const LEFT_OUT: &str = "Debezium has left out a value: set REPLICA IDENTITY FULL";
 const RETURNED: &str =
     "a capture's repair may have brought back persons who were erased: erase them again";
 
@@ -50,8 +50,19 @@ impl Rows {
 
         let is_key_whole = key_error.is_none();
         self.hash_key(&mut draft, key_error)?;
-        if is_key_whole && operation != Operation::Other {
+        // A repair deletes the keys of former forms, and that changes no form.
+        let mut headers = draft.record.headers;
+        let is_repair = headers.any(|header| header.key == REPAIR.as_bytes());
+        let is_swept = is_repair && operation == Operation::Deletion;
+        let mut lacks_value = false;
+        if is_key_whole && operation != Operation::Other && !is_swept {
             self.check_key_form(&draft, event.is_some());
+        }
+        // Only a real change gives an erased key a row again.
+        let is_read =
+            operation == Operation::Row && (is_repair || event.is_some_and(|event| event.is_read));
+        if is_read && draft.identity.is_some_and(|key| self.erased.keeps_out(key)) {
+            return Ok(());
         }
         if draft.identity.is_none() {
             // A record without a key can delete nothing, and becomes a row with an error.
@@ -65,12 +76,12 @@ impl Rows {
             let mut headers = draft.record.headers;
             if !headers.any(|header| header.key == OUTDATED.as_bytes()) {
                 self.keys.note_stale(LEFT_OUT);
+                lacks_value = true;
             }
         }
 
-        // The table does not know whom it has erased, so any row of a repair may be such a person's.
-        let mut headers = draft.record.headers;
-        if self.has_had_erasure && headers.any(|header| header.key == REPAIR.as_bytes()) {
+        // If the table does not know whom it has erased, any such row may be that person's.
+        if is_read && self.erased.lacks_keys {
             self.keys.note_stale(RETURNED);
         }
 
@@ -78,6 +89,10 @@ impl Rows {
         let has_row = operation != Operation::Deletion;
         if has_row {
             self.add_row(draft)?;
+            self.ages.note_row(origin.timestamp, lacks_value);
+        }
+        if let Some(key) = identity {
+            self.erased.follow(key, has_row);
         }
         // Remember the key, so that its earlier rows are deleted, in this file and older ones.
         self.keys.note(identity, origin, has_row);
@@ -143,6 +158,11 @@ impl Rows {
         let key_type = draft.key.as_ref().map(|(key_type, _)| *key_type);
         if is_from_database && self.key_form.advance(key, key_type) {
             self.keys.note_stale(key_form::CHANGED);
+            self.ages.note_change(self.written);
+            // The hashes of the erased keys are those of the former form.
+            if self.erased.has_any {
+                self.keys.note_stale(RETURNED);
+            }
         }
     }
 

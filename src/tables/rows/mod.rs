@@ -8,7 +8,7 @@
 //! change, so a schema that needs others ends the turn, unless it comes with the first record.
 
 pub(crate) mod key_form;
-mod last_value;
+pub(crate) mod last_value;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -20,8 +20,10 @@ use crate::columns::file::{FileWriter, GROUP_BYTES};
 use crate::columns::layout::Layout;
 use crate::columns::plan::Plan;
 use crate::columns::splits;
+use crate::erasure::Erased;
 use crate::last::{Identity, Keys};
 use crate::mark::{Kind, Position};
+use crate::outdated::Ages;
 use crate::schemas::{RecordType, Registry, Schemas, Typed};
 use crate::truncation::Origin;
 use vltava_client::consumer::Chunk;
@@ -238,12 +240,13 @@ pub(crate) struct Rows {
     pub(crate) truncation: Option<Origin>,
     /// In a table of last values: the form of the last key.
     pub(crate) key_form: KeyForm,
-    /// Whether an operator has ever erased rows from the table.
-    pub(crate) has_had_erasure: bool,
+    /// The records and the keys that an operator has erased.
+    pub(crate) erased: Erased,
     /// The time in the column [`WRITTEN`] of all rows.
     pub(crate) written: Millis,
     /// In a table of last values: the timestamp of the row with which the database's columns last changed.
     pub(crate) columns_changed_at: Option<Millis>,
+    pub(crate) ages: Ages,
     /// The number of the type of the last row from a database.
     database_type: Option<usize>,
     kind: Kind,
@@ -284,7 +287,13 @@ impl Rows {
             if record.offset >= end {
                 return ControlFlow::Break(());
             }
-            obstacle = self.add_record(&chunk.partition, record).err();
+            if !self.erased.has(chunk.partition.partition, record) {
+                obstacle = self.add_record(&chunk.partition, record).err();
+            } else if self.kind == Kind::Last && record.key.is_some() {
+                // An earlier value of the key must not take the place of the erased one.
+                let deletion = Record { value: None, ..*record };
+                obstacle = self.add_record(&chunk.partition, &deletion).err();
+            }
             if obstacle.is_some() {
                 return ControlFlow::Break(());
             }
@@ -469,7 +478,9 @@ impl Rows {
             };
             for why in splits::find(&self.layout, &mut layout, &row, &mut self.columns_changed_at) {
                 self.keys.note_stale(&why);
+                self.ages.note_change(self.written);
             }
+            self.ages.has_former_columns = splits::has_former_columns(&layout, &sources);
         }
         self.layout = layout;
         self.plans.insert(cache_key, Ok(plan.clone()));
