@@ -4,11 +4,12 @@
 use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, CLIENT_METRICS, Scope, Setting};
 use vltava_protocol::java;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterableConfig;
 use vltava_tools::help::commands;
 use vltava_tools::options::{Exception, Given, Stop, Usage};
-use vltava_tools::{say, tool};
+use vltava_tools::{say, say_line, tool};
 
 const USAGE: Usage = Usage::new(&commands::cluster::CLIENT_METRICS);
 /// Each command-line option with the subscription setting that it sets, in the order of Java's hash map.
@@ -74,7 +75,7 @@ async fn alter(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
         }
     }
     settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
-    say(&format!("Altered client metrics config for {name}.\n"));
+    say_line(&format!("Altered client metrics config for {name}."));
     Ok(())
 }
 
@@ -89,7 +90,7 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let current = settings_of(cluster, &name).await?;
     let configs = current.iter().map(|config| change(&config.name, ""));
     settings::alter(cluster, settings::change_by(CLIENT_METRICS, &name, configs)).await?;
-    say(&format!("Deleted client metrics config for {name}.\n"));
+    say_line(&format!("Deleted client metrics config for {name}."));
     Ok(())
 }
 
@@ -97,8 +98,8 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let existing = settings::resources(cluster, CLIENT_METRICS).await?;
     let wanted = match given.value("name")? {
         Some(name) if !existing.iter().any(|subscription| subscription == name) => {
-            say(&format!(
-                "The client metric resource {name} doesn't exist and doesn't have dynamic config.\n"
+            say_line(&format!(
+                "The client metric resource {name} doesn't exist and doesn't have dynamic config."
             ));
             return Ok(());
         }
@@ -107,10 +108,10 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     };
 
     for name in wanted {
-        let mut text = format!("Client metrics configs for {name} are:\n");
+        let mut text = format!("Client metrics configs for {} are:\n", OnOneLine(&name));
         for config in settings_of(cluster, &name).await? {
             let value = config.value.unwrap_or_else(|| "null".to_owned());
-            text.push_str(&format!("  {}={value}\n", config.name));
+            text.push_str(&format!("  {}={}\n", config.name, OnOneLine(&value)));
         }
         say(&text);
     }
@@ -119,7 +120,8 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
 
 async fn list(cluster: &mut Cluster) -> Result<(), Exception> {
     let names = settings::resources(cluster, CLIENT_METRICS).await?;
-    say(&format!("{}\n", names.join("\n")));
+    let lines = Vec::from_iter(names.iter().map(|name| OnOneLine(name).to_string()));
+    say(&format!("{}\n", lines.join("\n")));
     Ok(())
 }
 

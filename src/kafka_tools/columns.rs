@@ -37,7 +37,10 @@ impl<'a, R> Table<'a, R> {
         least: usize,
         cell: impl Fn(&'a R) -> T,
     ) -> Self {
-        let widths = self.rows.iter().map(|row| cell(row).to_string().chars().count());
+        let widths = self
+            .rows
+            .iter()
+            .map(|row| OnOneLine(&cell(row).to_string()).to_string().chars().count());
         let width = widths.fold(least, usize::max);
         self.fixed(heading, width, cell)
     }

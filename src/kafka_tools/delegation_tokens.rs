@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::Millis;
 use vltava_protocol::wire::messages::create_delegation_token::{
     CreatableRenewers, CreateDelegationTokenRequest,
@@ -18,7 +19,7 @@ use vltava_protocol::wire::messages::expire_delegation_token::ExpireDelegationTo
 use vltava_protocol::wire::messages::renew_delegation_token::RenewDelegationTokenRequest;
 use vltava_tools::help::commands::security::DELEGATION_TOKENS;
 use vltava_tools::options::{Exception, Given, Stop, Usage};
-use vltava_tools::{say, time, tool};
+use vltava_tools::{say, say_line, time, tool};
 
 const USAGE: Usage = Usage::new(&DELEGATION_TOKENS);
 
@@ -104,8 +105,8 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
     let renewers = principals(given, "renewer-principal")?;
     // -1 leaves the lifetime to the broker.
     let max_lifetime_ms = given.number::<i64>("max-life-time-period")?.unwrap_or(-1);
-    say(&format!(
-        "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}\n",
+    say_line(&format!(
+        "Calling create token operation with renewers :{} , max-life-time-period :{max_lifetime_ms}",
         format_principals(&renewers)
     ));
 
@@ -150,7 +151,7 @@ async fn create(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {
 
 /// A line of the table of tokens.
 fn line(cells: [&str; 8]) -> String {
-    let [id, hmac, owner, requester, renewers, issued, expires, max] = cells;
+    let [id, hmac, owner, requester, renewers, issued, expires, max] = cells.map(OnOneLine);
     format!(
         "\n{id:<15} {hmac:<30} {owner:<15} {requester:<15} {renewers:<25} {issued:<15} {expires:<15} {max:<15}\n"
     )
@@ -236,8 +237,8 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     if owners.is_empty() {
         say("Calling describe token operation for current user.\n")
     } else {
-        say(&format!(
-            "Calling describe token operation for owners: {}\n",
+        say_line(&format!(
+            "Calling describe token operation for owners: {}",
             format_principals(&owners)
         ))
     }

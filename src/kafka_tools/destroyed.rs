@@ -6,6 +6,7 @@ use tokio::time::timeout;
 
 use vltava_client::Cluster;
 use vltava_client::admin::settings;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::undo::WINDOW;
 use vltava_tools::complain;
 
@@ -24,6 +25,8 @@ pub(crate) async fn tell(cluster: &mut Cluster, done: &str, names: &[String]) {
     if names.len() > NAMED_MAX {
         listed += &format!(" and {} more", names.len() - NAMED_MAX);
     }
+
+    let listed = OnOneLine(&listed);
 
     let (id, has_undo) = timeout(ASK_MAX, ask(cluster)).await.ok().flatten().unwrap_or_default();
     let place = format!("{id} at {}", cluster.bootstrap().join(","));

@@ -4,12 +4,13 @@ use crate::columns::Table;
 use crate::consumer_groups::delete::delete_group;
 use crate::consumer_groups::list::filter;
 use crate::consumer_groups::{Failure, print_error};
-use vltava_client::admin::groups::every_group;
+use crate::partial::every_group;
 use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 use vltava_tools::options::{Exception, Given};
-use vltava_tools::{say, tool};
+use vltava_tools::{say, say_line, tool};
 
 /// A type of groups.
 pub(super) struct GroupType {
@@ -35,7 +36,7 @@ impl GroupType {
         let mut groups = self.groups(cluster).await?;
         if !given.has("state") {
             for group in &groups {
-                say(&format!("{}\n", group.group_id));
+                say_line(&group.group_id);
             }
             return Ok(());
         }
@@ -118,14 +119,16 @@ impl Deletion {
         match outcome.map_err(|why| why.to_string()) {
             Ok(()) => self.deleted.push(group),
             Err(why) => {
-                self.failed += &format!("* Group '{group}' could not be deleted due to: {why}\n")
+                let line = format!("* Group '{group}' could not be deleted due to: {why}");
+                self.failed += &format!("{}\n", OnOneLine(&line));
             }
         }
     }
 
     pub(super) fn print(&self) {
         let name = self.name;
-        let quoted_names: Vec<_> = self.deleted.iter().map(|group| format!("'{group}'")).collect();
+        let quoted_names: Vec<_> =
+            self.deleted.iter().map(|group| format!("'{}'", OnOneLine(group))).collect();
         let quoted = quoted_names.join(", ");
         if self.failed.is_empty() {
             say(&format!("Deletion of requested {name} groups ({quoted}) was successful.\n"));

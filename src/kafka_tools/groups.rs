@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
+use crate::partial::every_group;
 use vltava_client::Cluster;
-use vltava_client::admin::groups::every_group;
 use vltava_protocol::text::OnOneLine;
 use vltava_protocol::wire::messages::list_groups::ListedGroup;
 use vltava_tools::help::commands::groups::GROUPS;

@@ -52,6 +52,9 @@ async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception>
     let brokers = joined(&brokers);
     say(&format!("Received log directory information from brokers {brokers}\n"));
     say(&format!("{}\n", json!({"brokers": described, "version": 1})));
+    if !given.has("broker-list") {
+        crate::partial::check_brokers(cluster).await;
+    }
     Ok(())
 }
 

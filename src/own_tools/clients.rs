@@ -8,7 +8,7 @@ use vltava_client::Cluster;
 use vltava_client::usage::{self, Rates, Usage};
 use vltava_protocol::calendar::iso;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::text::OnOneLine;
+use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::Millis;
 use vltava_protocol::usage::Identity;
 use vltava_tools::argparse::Parsed;
@@ -37,7 +37,13 @@ async fn clients(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure>
     // The table of a topic has no rates, so there is no need to wait.
     let needs_rates = topic.is_none() || parsed.has("json");
     let time = Duration::from_secs(if needs_rates { seconds } else { 0 });
-    let mut usage = usage::watch(cluster, topic.map(str::to_owned), time).await?;
+    let mut usage = match (usage::watch(cluster, topic.map(str::to_owned), time).await, topic) {
+        (Err(error), Some(topic)) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            let known = cluster.metadata(None, false).await?.topics;
+            return Err(Failure::no_topic(topic, known.iter().filter_map(|it| it.name.as_deref())));
+        }
+        (usage, _) => usage?,
+    };
 
     let output = match topic {
         _ if parsed.has("json") => format!("{}\n", usage.json()),
@@ -104,7 +110,7 @@ fn table(
     let row = |(who, rates): &(Identity, Rates)| {
         let user = if who.user.is_empty() { "(others)" } else { &who.user };
         let names = [user, &who.client_id, &who.software, &who.address]
-            .map(|name| OnOneLine(if name.is_empty() { "-" } else { name }).to_string());
+            .map(|name| if name.is_empty() { "-" } else { name }.to_owned());
         [&names[..], &[rates.connections.to_string()], &cells(rates)].concat()
     };
     let rows = Vec::from_iter(usage.clients.iter().take(top).map(row));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use vltava_client::{ClientError, Cluster};
 pub(crate) use vltava_protocol::text::counted;
+use vltava_protocol::text::{OnOneLine, did_you_mean};
 use vltava_protocol::types::{NodeId, list_entries};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::Program;
@@ -32,6 +33,11 @@ impl Failure {
     /// A failure of the command's work.
     pub(crate) fn new(why: impl Into<String>) -> Self {
         Self { code: FAILED, why: why.into() }
+    }
+
+    /// The failure for a topic that does not exist. It suggests a similar one among `known`.
+    pub(crate) fn no_topic<'a>(topic: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::new(format!("there is no topic {}.{}", OnOneLine(topic), did_you_mean(topic, known)))
     }
 
     /// A failure for an invalid command line.

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use super::command::{self, Failure, counted};
 use vltava_network::http::{Url, is_loopback};
+use vltava_protocol::advice::{Command, quoted};
+use vltava_protocol::encoding;
 use vltava_protocol::types::{list_items, split_authority};
 use vltava_schemas::catalog::Source;
 use vltava_tools::argparse::Parsed;
@@ -140,7 +142,9 @@ fn create(parsed: &Parsed, name: &str, brokers: &str) -> Result<(), Failure> {
         _ => Failure::new(format!("{}: {error}", profile.path)),
     })?;
     say(&format!(
-        "Created the profile {name}. Use it with --profile {name}, or export VLTAVA_PROFILE={name}.\n"
+        "Created the profile {name}. Use it with {}, or export VLTAVA_PROFILE={}.\n",
+        Command::new("").option("--profile", name),
+        quoted(name)
     ));
     Ok(())
 }
@@ -152,18 +156,26 @@ pub(crate) fn read_password(parsed: &Parsed) -> Result<String, Failure> {
     };
     // `--password` is short for this option, so the name of the file may be the password, and the
     // error must not repeat it.
-    let text =
-        user_file::read_text(if file == "-" { "/dev/stdin" } else { file }).map_err(|_| {
-            Failure::new(
-                "--password-file needs a text file that you can read, or - for standard input",
-            )
-        })?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let bytes = user_file::read_settings(if file == "-" { "/dev/stdin" } else { file });
+    let text = bytes.ok().and_then(|bytes| encoding::decode(&bytes)).ok_or_else(|| {
+        Failure::new("--password-file needs a text file that you can read, or - for standard input")
+    })?;
+    password_in(&text).map(str::to_owned).map_err(Failure::misread)
+}
+
+/// The first line of a password file. Its spaces are a part of the password.
+fn password_in(text: &str) -> Result<&str, &'static str> {
+    let (password, rest) = text.split_once(['\r', '\n']).unwrap_or((text, ""));
+    if !rest.trim().is_empty() {
+        return Err("--password-file has several lines, and must have only the password");
+    }
+    Ok(password)
 }
 
 /// Quotes a value for `sasl.jaas.config`.
 fn quote_for_jaas(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+    let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("\"{}\"", escaped.replace('\n', "\\n").replace('\r', "\\r"))
 }
 
 /// Returns the client properties that the options of `create` stand for, such as `--tls` and `--user`.
@@ -190,6 +202,9 @@ fn properties_from_options(parsed: &Parsed, brokers: &str) -> Result<Properties,
 
     if let Some(user) = parsed.value("user") {
         let password = read_password(parsed)?;
+        if password.trim().is_empty() {
+            return Err(Failure::misread("--password-file is empty"));
+        }
         let mechanism = parsed.value("mechanism").unwrap_or("SCRAM-SHA-512").to_uppercase();
         let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
         let login =
@@ -326,5 +341,11 @@ mod tests {
             let properties = tool::properties_in(&Vec::from_iter(chosen.split(' ')));
             assert_eq!(check_password_is_private(&properties).is_ok(), is_accepted, "{chosen}");
         }
+    }
+
+    #[test]
+    fn a_password_file_has_one_password() {
+        assert_eq!(password_in(" a b \r\n  \n"), Ok(" a b "));
+        assert!(["a\nb", "\na"].iter().all(|text| password_in(text).is_err()));
     }
 }

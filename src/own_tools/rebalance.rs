@@ -10,7 +10,7 @@ use vltava_client::Cluster;
 use vltava_planner::factors;
 use vltava_planner::layout::Layout;
 use vltava_planner::{Goal, Plan};
-use vltava_protocol::text::did_you_mean;
+use vltava_protocol::advice::Command;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::replicas::REBALANCE as TOOL;
 use vltava_tools::{reassignments, say, tool};
@@ -112,9 +112,8 @@ fn with_more_replicas(layout: &Layout, topics: &[String], factor: i64) -> Result
         let partitions = layout.partitions.iter().filter(|(place, _)| place.topic == *topic);
         match partitions.map(|(_, partition)| partition.replicas.len()).min() {
             None => {
-                let meant =
-                    did_you_mean(topic, layout.partitions.keys().map(|place| &*place.topic));
-                return Err(Failure::new(format!("there is no topic {topic}.{meant}")));
+                let known = layout.partitions.keys().map(|place| &*place.topic);
+                return Err(Failure::no_topic(topic, known));
             }
             Some(least) if least > factor => {
                 let how = "'vltava reassign-partitions' takes replicas away";
@@ -221,7 +220,10 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
     for name in plan.stuck.iter().take(LISTED_MAX) {
         let partition = layout.partitions.get(name);
         let why = if partition.is_some_and(|partition| partition.leader.is_none()) {
-            format!("it has no leader to copy from: see 'vltava why leader {name}'")
+            format!(
+                "it has no leader to copy from: see '{}'",
+                Command::new("vltava why leader").operand(name)
+            )
         } else {
             NO_TAKER.to_owned()
         };

@@ -18,7 +18,7 @@ use vltava_protocol::encoding;
 use vltava_protocol::json::encode;
 use vltava_protocol::problems::Severity;
 use vltava_protocol::tables::{
-    Entry, ORDER_BYTES_MAX, Order, Status, Task, Writing, swap, version_in,
+    ERASED_ROWS_RETURN, Entry, ORDER_BYTES_MAX, Order, Status, Task, Writing, swap, version_in,
 };
 use vltava_protocol::types::{TopicPartition, Uuid};
 use vltava_tools::argparse::Parsed;
@@ -77,7 +77,8 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     };
 
     let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
-    let bytes = std::fs::read(file).map_err(|error| wrong(&error.to_string()))?;
+    let bytes =
+        vltava_tools::user_file::read(file).map_err(|thrown| Failure::misread(thrown.message))?;
     // UTF-16 without a byte order mark can pass for UTF-8, but then has NUL characters.
     let text = encoding::decode(&bytes)
         .filter(|text| !text.contains('\0'))
@@ -274,6 +275,15 @@ async fn drop_table(cluster: &mut Cluster, name: &str, parsed: &Parsed) -> Resul
     }
     if table.mode == "off" {
         match send_order(cluster, name, Task::KeepProperties, executes).await {
+            Ok(Some(report))
+                if report.contains(ERASED_ROWS_RETURN) && !parsed.has("lose-properties") =>
+            {
+                return Err(Failure::new(format!(
+                    "{name} is not dropped, since the cluster does not know which records an \
+                     earlier release has erased from it, and a new table would get them again. Add \
+                     --lose-properties, and repeat those erasures in the new table"
+                )));
+            }
             Ok(Some(report)) => say(&report),
             Ok(None) => return Ok(say_unanswered(name)),
             Err(Failure { why, .. }) if !parsed.has("lose-properties") => {

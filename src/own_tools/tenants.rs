@@ -16,24 +16,33 @@ use vltava_tools::{complain, say};
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
     command::run(&TOOL, args, async |parsed, cluster| {
-        let ids = cluster.node_ids().await?;
         let mut brokers = BTreeMap::new();
-        for &id in &ids {
-            let answer = async { tenants::ask(&*cluster.node(id).await?).await }.await;
-            match answer {
+        let mut unknown = BTreeMap::new();
+        for broker in cluster.registered().await?.brokers {
+            let id = broker.broker_id;
+            if broker.is_fenced {
+                unknown.insert(id, "it is down".to_owned());
+                continue;
+            }
+            match async { tenants::ask(&*cluster.node(id).await?).await }.await {
                 Ok(tenants) => {
                     brokers.insert(id, tenants);
                 }
-                Err(error) => complain(&format!("broker {id} is left out: {error}\n")),
+                Err(error) => {
+                    unknown.insert(id, error.to_string());
+                }
             }
         }
 
         say(&if parsed.has("json") {
-            format!("{}\n", json!({"brokers": brokers}))
+            format!("{}\n", json!({"brokers": brokers, "unknownBrokers": unknown}))
         } else {
             text(&brokers)
         });
-        Ok(if brokers.len() == ids.len() { 0 } else { FAILED })
+        for (id, why) in &unknown {
+            complain(&format!("broker {id} is left out: {why}\n"));
+        }
+        Ok(if unknown.is_empty() { 0 } else { FAILED })
     })
 }
 

@@ -12,13 +12,14 @@ use super::command::{self, FAILED, Failure};
 use super::units;
 use vltava_client::{ClientError, Cluster};
 use vltava_operations::undo::{self, Entry, Names, Plan, Survey};
+use vltava_protocol::advice::Command;
 use vltava_protocol::undo::WINDOW;
 use vltava_runtime::pause::Pause;
 use vltava_security::vocabulary::in_words;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::topics::UNDO as TOOL;
 use vltava_tools::tool::IncludeList;
-use vltava_tools::{complain, say};
+use vltava_tools::{complain, say, say_line};
 
 /// Runs the command and returns the exit code. Depending on the arguments, it purges a topic, lists
 /// the acts, or takes some back. `allow_only` refuses the options that do not belong to that use.
@@ -69,12 +70,6 @@ fn failure(error: ClientError) -> Failure {
     Failure { why: undo::reason(&error), ..error.into() }
 }
 
-/// Prints a line without control characters: clients choose the names in it, and must not be able
-/// to control the terminal.
-fn say_line(text: &str) {
-    say(&format!("{}\n", text.replace(char::is_control, "?")));
-}
-
 /// Prints the acts that can be seen, and on standard error the reasons why the list may be incomplete.
 fn list(survey: &Survey, as_json: bool) {
     if as_json {
@@ -96,10 +91,9 @@ fn list(survey: &Survey, as_json: bool) {
     // A window of 0 means that undo is switched off.
     if window_ms == 0 {
         say_line("Nothing is kept. To keep what is deleted for six hours:");
-        say_line(&format!(
-            "  vltava configs --alter --entity-type brokers --entity-default --add-config {WINDOW}=21600000{}",
-            vltava_tools::profiles::as_named()
-        ));
+        let command = Command::new("vltava configs --alter --entity-type brokers --entity-default")
+            .option("--add-config", format!("{WINDOW}=21600000"));
+        say_line(&format!("  {}", vltava_tools::profiles::on_this_cluster(command)));
     } else if entries.is_empty() {
         say_line(&format!("Nothing was destroyed in the last {}.", units::span(window_ms)));
     }

@@ -23,9 +23,10 @@ use super::help::BUG_REPORT;
 use super::{complain, say, tool};
 use archive::Archive;
 use vltava_client::Cluster;
+use vltava_protocol::amounts::parse_span;
 use vltava_protocol::calendar;
 use vltava_protocol::clock::Clock;
-use vltava_protocol::text::{counted, parse_span};
+use vltava_protocol::text::counted;
 use vltava_protocol::types::Millis;
 use vltava_tools::secrets;
 

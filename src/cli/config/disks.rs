@@ -11,6 +11,7 @@ use vltava_log::files::disk::Disk;
 use vltava_log::log_dir::LOCK;
 use vltava_log::meta_properties::{META_PROPERTIES, MetaProperties};
 use vltava_node::format::misread;
+use vltava_protocol::advice::quoted;
 use vltava_protocol::types::Millis;
 use vltava_runtime::system::FileSystem;
 
@@ -113,6 +114,7 @@ fn report_unformatted(
         }
 
         let what = if directory.exists() { "is not formatted" } else { "does not exist" };
+        let file = quoted(file);
         let is_dynamic = config.is_controller() && config.controller_quorum_voters().is_empty();
         // The command differs for a further disk of a node, for a controller of a dynamic quorum, and
         // for any other new node.

@@ -129,6 +129,11 @@ fn check(parsed: &Parsed) -> i32 {
         }
     }
 
+    #[cfg(feature = "otel")]
+    if let Err(why) = vltava_observers::traces::check(&server::variables().unwrap_or_default()) {
+        findings.warning(why, "correct it: the node runs without traces");
+    }
+
     let Findings(list) = &mut findings;
     list.sort_by_key(|finding| finding.level);
     say(&if parsed.has("json") { findings.json() } else { findings.text(file) });

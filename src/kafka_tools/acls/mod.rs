@@ -15,7 +15,7 @@ use vltava_client::admin::acls::{self, Filter};
 use vltava_protocol::text::counted;
 use vltava_tools::help::commands::security::ACLS;
 use vltava_tools::options::{Exception, Stop, Usage};
-use vltava_tools::{say, tool};
+use vltava_tools::{say, say_line, tool};
 
 const USAGE: Usage = Usage::new(&ACLS);
 
@@ -162,7 +162,7 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
             .flat_map(|(resource, entries)| entries.iter().map(move |entry| (resource, entry)))
             .filter(|(_, entry)| principals.is_empty() || principals.contains(&entry.principal));
         tool::say_json(wanted.map(|(resource, entry)| {
-            json!({
+            let mut acl = json!({
                 "resource_type": resource.resource_type.name(),
                 "resource_name": resource.name,
                 "pattern_type": resource.pattern_type.name(),
@@ -170,7 +170,11 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
                 "host": entry.host,
                 "operation": entry.operation.name(),
                 "permission": entry.permission_type.name(),
-            })
+            });
+            if let Some(why) = resource.why_void(entry) {
+                acl["never_matches"] = why.into();
+            }
+            acl
         }));
         return Ok(());
     }
@@ -179,7 +183,7 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
         print(&entries, |_| true);
     }
     for principal in &principals {
-        say(&format!("ACLs for principal `{principal}`\n"));
+        say_line(&format!("ACLs for principal `{principal}`"));
         print(&entries, |entry| entry.principal == *principal);
     }
     Ok(())
@@ -187,12 +191,34 @@ async fn list(cluster: &mut Cluster, options: &Options) -> Result<(), Stop> {
 
 fn print(by_resource: &Entries, wanted: impl Fn(&Entry) -> bool) {
     for (resource, entries) in by_resource {
-        let entries: Vec<_> = entries.iter().filter(|entry| wanted(entry)).collect();
-        if !entries.is_empty() {
-            say(&format!(
-                "Current ACLs for resource `{resource}`: \n {}\n\n",
-                format_entries(entries)
-            ));
+        let entries = entries.iter().filter(|entry| wanted(entry));
+        let lines = Vec::from_iter(entries.map(|entry| format_listed(resource, entry)));
+        if !lines.is_empty() {
+            say(&format!("Current ACLs for resource `{resource}`: \n {}\n\n", lines.join("\n")));
         }
+    }
+}
+
+/// The line of an entry in a list. One that can never match is marked, unless a script for Kafka may be reading.
+fn format_listed(resource: &Resource, entry: &Entry) -> String {
+    match resource.why_void(entry) {
+        Some(why) if vltava_tools::output::may_remark() => {
+            format!("\t{entry} can never match: {why}")
+        }
+        _ => format!("\t{entry}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acl_that_can_never_match_is_marked_and_can_be_removed() {
+        let args = ["-b", "x", "--remove", "--topic", "cards ", "--deny-principal", "User:ann"];
+        let given = USAGE.parse(&args.map(str::to_owned)).expect("it can be read");
+        let (resource, entries) = plan::from_options(&given).unwrap().pop_first().unwrap();
+        let line = format_listed(&resource, entries.first().unwrap());
+        assert!(line.contains("DENY) can never match: the name 'cards ' "), "{line}");
     }
 }

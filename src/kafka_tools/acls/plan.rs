@@ -7,10 +7,13 @@ use vltava_client::admin::acls::{self, Filter};
 use vltava_protocol::acl::{Acl, ROLES};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::principal::ROLE;
+use vltava_protocol::text::OnOneLine;
 use vltava_security::presets::{self, Preset};
 use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
 };
+use vltava_security::void::why_void;
+use vltava_tools::convention;
 use vltava_tools::options::{Exception, Given, Stop};
 
 /// The pattern of a resource, or a filter of patterns.
@@ -25,7 +28,8 @@ impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.resource_type.name();
         let pattern = self.pattern_type.name();
-        write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={pattern})", self.name)
+        let name = OnOneLine(&self.name);
+        write!(f, "ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
     }
 }
 
@@ -43,8 +47,8 @@ impl fmt::Display for Entry {
         write!(
             f,
             "(principal={}, host={}, operation={}, permissionType={})",
-            self.principal,
-            self.host,
+            OnOneLine(&self.principal),
+            OnOneLine(&self.host),
             self.operation.name(),
             self.permission_type.name()
         )
@@ -72,6 +76,11 @@ impl Resource {
         Acl::new(codes, [self.name.clone(), entry.principal, entry.host])
     }
 
+    /// Why the ACL with this resource and `entry` can never match; none if it can.
+    pub(super) fn why_void(&self, entry: &Entry) -> Option<String> {
+        why_void(&self.acl(entry.clone()))
+    }
+
     /// The filter for all entries of this resource.
     pub(super) fn filter(&self) -> Filter {
         Filter {
@@ -96,7 +105,23 @@ pub(super) fn to_add(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<Entry>
     if plan.values().any(BTreeSet::is_empty) {
         return Err(Stop::Usage("--add needs --allow-principal or --deny-principal.".to_owned()));
     }
+    for (resource, entries) in &plan {
+        if let Some(why) = entries.iter().find_map(|entry| resource.why_void(entry)) {
+            return Err(Stop::Usage(format!("This ACL can never match: {why}.")));
+        }
+    }
     Ok(plan)
+}
+
+/// Whether the command line names stored ACLs exactly as they are, so that one which can never match
+/// can be listed and removed too.
+fn is_exact(given: &Given) -> bool {
+    !given.has("add") && !convention::is_kafkas()
+}
+
+/// A name without the spaces around it, as in Kafka's tool, unless it must be exact.
+fn trimmed<'a>(given: &Given, name: &'a str) -> &'a str {
+    if is_exact(given) { name } else { name.trim() }
 }
 
 /// Returns the ACL entries that the command line describes, by resource. The operations come from
@@ -152,7 +177,9 @@ pub(super) fn from_options(given: &Given) -> Result<BTreeMap<Resource, BTreeSet<
             names.push("All");
         }
         let operations: Vec<_> = names.iter().map(|name| operation(name)).collect();
-        check_operations(&resources, &operations)?;
+        if !is_exact(given) || operations.contains(&None) {
+            check_operations(&resources, &operations)?;
+        }
         let entries = entries(given, &operations)?;
         plan = resources.into_iter().map(|resource| (resource, entries.clone())).collect_map();
     }
@@ -259,7 +286,7 @@ fn entries(given: &Given, operations: &[Option<Operation>]) -> Result<BTreeSet<E
         for principal in principals(given, principal_option)? {
             for &operation in operations.iter().flatten() {
                 for host in &hosts {
-                    let host = host.trim().to_owned();
+                    let host = trimmed(given, host).to_owned();
                     entries.insert(Entry {
                         principal: principal.clone(),
                         host,
@@ -279,7 +306,7 @@ pub(super) fn principals(given: &Given, option: &str) -> Result<BTreeSet<String>
         .values(option)
         .into_iter()
         .map(|text| {
-            let text = text.trim();
+            let text = trimmed(given, text);
             if text.contains(':') {
                 return Ok(text.to_owned());
             }
@@ -321,7 +348,7 @@ pub(super) fn resources(given: &Given) -> Result<BTreeSet<Resource>, Exception> 
     ] {
         for name in given.values(option) {
             // All names but transactional ids are trimmed.
-            let name = if option == "transactional-id" { name } else { name.trim() };
+            let name = if option == "transactional-id" { name } else { trimmed(given, name) };
             resources.insert(Resource { resource_type, name: name.to_owned(), pattern_type });
         }
     }
@@ -346,7 +373,7 @@ mod tests {
     use super::*;
 
     fn plan(line: &str) -> Result<String, Stop> {
-        let args = crate::testing::words(&format!("-b x {line}"));
+        let args = crate::testing::words(&format!("-b x --add {line}"));
         let given = super::super::USAGE.parse(&args)?;
         let told = |(resource, entries): (Resource, BTreeSet<Entry>)| {
             let entries: Vec<_> = entries.iter().map(|one| one.operation.spelled()).collect();
@@ -370,7 +397,7 @@ mod tests {
             "t: Read Write Create Describe; g: Read; kafka-cluster: IdempotentWrite"
         );
         assert_eq!(
-            says("--topic t --deny-principal User:a --deny-host a --deny-host b"),
+            says("--topic t --deny-principal User:a --deny-host 192.0.2.1 --deny-host 192.0.2.2"),
             "t: All All"
         );
     }
@@ -380,6 +407,7 @@ mod tests {
         for (line, says_so) in [
             ("--topic t", "--add needs --allow-principal"),
             ("--allow-principal User:a", "Name a resource"),
+            ("--topic t --deny-principal user:a", "This ACL can never match: the principal"),
             (
                 "--allow-principal User:a --group g --operation Write",
                 "ResourceType GROUP only supports operations [ALL, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, READ]",

@@ -8,7 +8,7 @@ use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
 use vltava_tools::options::Exception;
-use vltava_tools::say;
+use vltava_tools::say_line;
 use vltava_tools::tool::{self, Properties};
 
 /// Applies `--add-config`, `--add-config-file` and `--delete-config` to the entity.
@@ -26,7 +26,7 @@ pub(super) async fn alter(cluster: &mut Cluster, options: &Options) -> Result<()
     }
     // Convert amounts with a unit, such as `7d`, to the plain numbers that the settings take.
     for (name, value) in &mut added {
-        *value = vltava_tools::amounts::convert_setting(name, std::mem::take(value));
+        *value = vltava_protocol::amounts::convert_setting(name, std::mem::take(value));
     }
     let added = keep_last_values(added);
     check_keys(&added)?;
@@ -71,10 +71,10 @@ fn to_exception(error: ClientError) -> Exception {
 }
 
 fn print_completed(kind: Kind, entity: &str) {
-    say(&if entity.is_empty() {
-        format!("Completed updating default config for {} in the cluster.\n", kind.name())
+    say_line(&if entity.is_empty() {
+        format!("Completed updating default config for {} in the cluster.", kind.name())
     } else {
-        format!("Completed updating config for {} {entity}.\n", kind.singular())
+        format!("Completed updating config for {} {entity}.", kind.singular())
     });
 }
 

@@ -4,13 +4,14 @@ use serde_json::{Value, json};
 
 use super::options::{Kind, Options};
 use super::users;
+use crate::partial::every_group;
 use vltava_client::Cluster;
-use vltava_client::admin::groups::every_group;
 use vltava_client::admin::settings::{self, Scope, Setting};
 use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::OnOneLine;
 use vltava_tools::options::Exception;
-use vltava_tools::{say, tool};
+use vltava_tools::{say, say_line, tool};
 
 /// Prints the settings of the named entity, or of every entity of the type.
 pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result<(), Exception> {
@@ -34,7 +35,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
             if is_json {
                 return Err(Exception::plain(why));
             }
-            say(&format!("{why}\n"));
+            say_line(&why);
             return Ok(());
         }
         (Some(name), _) => vec![name.clone()],
@@ -68,7 +69,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
         let mut text = if is_default_entity {
             format!("Default configs for {} in the cluster are:\n", kind.name())
         } else {
-            format!("{which} configs for {} {entity} are:\n", kind.singular())
+            format!("{which} configs for {} {} are:\n", kind.singular(), OnOneLine(&entity))
         };
         text.extend(configs.iter().map(format_setting));
         say(&text);
@@ -129,13 +130,14 @@ fn format_setting(config: &Setting) -> String {
         let source = ConfigSource::name_of(synonym.source);
         format!("{source}:{}={}", synonym.name, synonym.value.as_deref().unwrap_or("null"))
     });
-    format!(
-        "  {}={} sensitive={} synonyms={{{}}}\n",
+    let line = format!(
+        "  {}={} sensitive={} synonyms={{{}}}",
         config.name,
         config.value.as_deref().unwrap_or("null"),
         config.is_sensitive,
         synonyms.collect::<Vec<_>>().join(", ")
-    )
+    );
+    format!("{}\n", OnOneLine(&line))
 }
 
 #[cfg(test)]

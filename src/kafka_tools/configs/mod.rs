@@ -14,13 +14,16 @@ const USAGE: Usage = Usage::new(&CONFIGS);
 
 /// Runs the tool and returns the exit code.
 pub(crate) fn run(args: &[String]) -> i32 {
-    let outcome = options::parse(&USAGE, args).and_then(|options| {
+    let outcome = options::parse(&USAGE, args).and_then(|mut options| {
         let mut cluster = tool::admin_cluster(&options.given, options.server())?;
-        if options.given.has("alter") {
-            tool::run(alter::alter(&mut cluster, &options))?;
-        } else {
-            tool::run(describe::describe(&mut cluster, &options))?;
-        }
+        tool::run(async {
+            users::resolve_user(&mut cluster, &mut options).await;
+            if options.given.has("alter") {
+                alter::alter(&mut cluster, &options).await
+            } else {
+                describe::describe(&mut cluster, &options).await
+            }
+        })?;
         Ok(())
     });
     if matches!(&outcome, Err(Stop::Throw(thrown)) if !thrown.class.is_empty()) {

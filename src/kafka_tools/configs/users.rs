@@ -11,6 +11,7 @@ use vltava_config::java_double;
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
+use vltava_protocol::principal::user_name;
 use vltava_protocol::wire::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest,
 };
@@ -19,7 +20,7 @@ use vltava_protocol::wire::messages::describe_user_scram_credentials::{
 };
 use vltava_quotas::keys;
 use vltava_tools::options::Exception;
-use vltava_tools::say;
+use vltava_tools::say_line;
 use vltava_tools::tool::{self, Properties};
 
 /// The match types of DescribeClientQuotas.
@@ -29,6 +30,38 @@ const MATCH_ANY: i8 = 2;
 
 /// The default number of iterations for hashing a password.
 const ITERATIONS: i32 = 4096;
+
+/// Takes a user that is named as lists show it, `User:alice`, for the user `alice`, whose quotas and
+/// credentials go by that name. What is already stored under the long name can still be shown and deleted.
+pub(super) async fn resolve_user(cluster: &mut Cluster, options: &mut Options) {
+    let Some(at) = options.entities.iter().position(|(kind, _)| *kind == Kind::Users) else {
+        return;
+    };
+    let Some(typed) = options.entities[at].1.clone() else { return };
+    let name = user_name(&typed);
+    if name == typed {
+        return;
+    }
+
+    let adds = options.given.has("add-config") || options.given.has("add-config-file");
+    if !adds && is_stored(cluster, options, &typed).await {
+        return;
+    }
+    options.entities[at].1 = Some(name.to_owned());
+    options.entity.clone_from(&options.entities[0].1);
+}
+
+/// Whether the entities of `options` have quotas, or `user` has credentials. A failure counts as no:
+/// the command's own request reports it.
+async fn is_stored(cluster: &mut Cluster, options: &Options, user: &str) -> bool {
+    if fetch_quotas(cluster, options).await.is_ok_and(|quotas| !quotas.is_empty()) {
+        return true;
+    }
+    let users = vec![UserName { name: user.to_owned(), ..Default::default() }];
+    let request = DescribeUserScramCredentialsRequest { users: Some(users), ..Default::default() };
+    let answer = cluster.call(&request).await;
+    answer.is_ok_and(|answer| answer.results.iter().any(|it| !it.credential_infos.is_empty()))
+}
 
 /// Sets the keys `added` and removes the keys `deleted`, which are either quotas or SCRAM
 /// credentials.
@@ -238,7 +271,7 @@ pub(super) async fn describe(cluster: &mut Cluster, options: &Options) -> Result
     for entry in fetch_quotas(cluster, options).await? {
         match &mut described {
             Some(entries) => entries.push(entity_json(entry.entity, entry.values)),
-            None => say(&format_quota(entry)),
+            None => say_line(&format_quota(entry)),
         }
     }
     let with_users = options.kind == Kind::Users && options.entities.len() == 1;
@@ -277,7 +310,7 @@ fn format_quota(entry: Quota) -> String {
     let expected = values.len();
     hash_order::sort_by_text(&mut values, expected, |(key, _)| key);
     let values = values.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
-    format!("Quota configs for {entity} are {}\n", values.collect::<Vec<_>>().join(", "))
+    format!("Quota configs for {entity} are {}", values.collect::<Vec<_>>().join(", "))
 }
 
 /// Prints the SCRAM credentials of `user`, or of all users. With `--json`, `json_entries` is the
@@ -303,8 +336,8 @@ async fn describe_credentials(
             Err(error) if json_entries.is_some() => return Err(error.into()),
             Err(error) => {
                 let thrown = Exception::from(error);
-                say(&format!(
-                    "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}\n"
+                say_line(&format!(
+                    "Error retrieving SCRAM credential configs for user-principal '{user}': {thrown}"
                 ));
                 // Kafka's tool still exits with 0 after this. Under Vltava's own conventions the
                 // tool fails.
@@ -326,7 +359,9 @@ async fn describe_credentials(
             .map(|(name, value)| format!("{name}={value}"))
             .collect::<Vec<_>>()
             .join(", ");
-        say(&format!("SCRAM credential configs for user-principal '{user}' are {credentials}\n"));
+        say_line(&format!(
+            "SCRAM credential configs for user-principal '{user}' are {credentials}"
+        ));
     }
     Ok(())
 }

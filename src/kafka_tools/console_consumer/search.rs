@@ -2,16 +2,16 @@
 
 use std::cell::Cell;
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 
 use super::formatter::Message;
 use super::schemas::Decoding;
-use vltava_protocol::field::{Case, Field};
+use vltava_protocol::field::{Case, Field, text_pattern};
 use vltava_schemas::catalog::{Part, Style};
 use vltava_schemas::framing::Frame;
 use vltava_tools::clients::registry;
 use vltava_tools::complain;
-use vltava_tools::options::{Exception, Given, Stop};
+use vltava_tools::options::{Given, Stop};
 use vltava_tools::output::note_failure;
 use vltava_tools::tool::Properties;
 
@@ -41,10 +41,7 @@ impl Search {
         }
 
         // `--find` looks for a literal text, in any case.
-        let text = given
-            .value("find")?
-            .map(|text| RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build())
-            .transpose();
+        let text = given.value("find")?.map(text_pattern).transpose().map_err(Stop::Usage)?;
 
         // `--field PATH=VALUE` looks into the value, which is decoded by its schema if a registry is named.
         let case = if given.has("ignore-case") { Case::Ignored } else { Case::Exact };
@@ -58,7 +55,6 @@ impl Search {
             .map_err(Stop::Usage)?;
         let has_schemas = field.is_some() && registry::is_named(formatting);
         let key = given.value("key")?.map(str::to_owned);
-        let text = text.map_err(|error| Exception::plain(error.to_string()))?;
         let decodes_key = false;
         let decodes_value = has_schemas;
         let decoding = Decoding::new(has_schemas, decodes_key, decodes_value, formatting)?;

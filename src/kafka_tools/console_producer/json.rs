@@ -1,5 +1,5 @@
-//! A line of JSON as a record, in the form that `console-consumer --json` prints. A line that could mean two things is
-//! refused.
+//! A line of JSON as a record, in the form that `console-consumer --json` prints, or in that which the console
+//! exports. A line that could mean two things is refused.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -25,7 +25,7 @@ use vltava_tools::tool::{Properties, property};
 type NullableBytes = Option<Vec<u8>>;
 
 /// The fields of a line. The topic, the partition and the offset are accepted, but not used.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
@@ -49,6 +49,58 @@ struct Fields<'a> {
     _partition: Option<i32>,
     #[serde(rename = "offset")]
     _offset: Option<i64>,
+    /// The marks of a line that the console has exported; none for any other line.
+    #[serde(skip)]
+    marks: Option<Vec<String>>,
+}
+
+/// A line that the console has exported. Its keys, values and headers are each null, a text, or [`Binary`].
+/// The text of one that has a schema is its JSON, and its bytes are in a field of their own.
+#[derive(Deserialize)]
+struct Exported<'a> {
+    #[serde(borrow)]
+    key: &'a RawValue,
+    key_base64: Option<String>,
+    #[serde(borrow)]
+    value: &'a RawValue,
+    value_base64: Option<String>,
+    #[serde(borrow)]
+    headers: Vec<(&'a RawValue, &'a RawValue)>,
+    timestamp: Option<Millis>,
+    marks: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Binary {
+    base64: String,
+}
+
+impl<'a> From<Exported<'a>> for Fields<'a> {
+    fn from(line: Exported<'a>) -> Self {
+        let split = |json: &'a RawValue, base64: Option<String>| match serde_json::from_str::<Binary>(
+            json.get(),
+        ) {
+            Ok(binary) => (None, Some(binary.base64)),
+            Err(_) => (Some(json), base64),
+        };
+        let headers = line.headers.into_iter().map(|(key, value)| {
+            let (value, value_base64) = split(value, None);
+            Header { key: Some(key), key_base64: None, value, value_base64 }
+        });
+        let (key, key_base64) = split(line.key, line.key_base64);
+        let (value, value_base64) = split(line.value, line.value_base64);
+        Self {
+            key,
+            key_base64,
+            value,
+            value_base64,
+            headers: Some(headers.collect()),
+            timestamp: line.timestamp,
+            marks: Some(line.marks),
+            ..Self::default()
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -74,6 +126,8 @@ struct Content<'a> {
     schema_id: Option<Value>,
     /// Whether it is a Protobuf message other than the first of its schema.
     is_other_message: bool,
+    /// Whether the console has exported it.
+    is_exported: bool,
 }
 
 /// The record that a line describes.
@@ -128,9 +182,17 @@ impl JsonReader {
             let value = bytes_without_schema("value", header.value, header.value_base64)?;
             headers.push((key.ok_or("a header needs a key")?, value));
         }
+        let is_exported = fields.marks.is_some();
+        let has_mark = |mark: &str| fields.marks.iter().flatten().any(|given| given == mark);
+        if has_mark("aborted") {
+            let why = "the record's transaction was aborted: remove the line, or its mark to send it all the same";
+            return Err(why.to_owned());
+        }
         // If a reader lacks the right to some fields, the broker removes them and marks the record
         // with this header. Sending such a record on would silently lose data.
-        if !self.allows_masked && headers.iter().any(|(key, _)| key == MASKED.as_bytes()) {
+        let is_masked =
+            has_mark("masked") || headers.iter().any(|(key, _)| key == MASKED.as_bytes());
+        if is_masked && !self.allows_masked {
             let why = "the record was masked for its reader, and lacks data: --allow-masked sends it as it is";
             return Err(why.to_owned());
         }
@@ -154,12 +216,14 @@ impl JsonReader {
             base64: fields.key_base64,
             schema_id: fields.key_schema_id,
             is_other_message: fields.key_other_message,
+            is_exported,
         };
         let value = Content {
             json: fields.value,
             base64: fields.value_base64,
             schema_id: fields.value_schema_id,
             is_other_message: fields.value_other_message,
+            is_exported,
         };
         let key = self.encode(Part::Key, key, &mut headers).await?;
         let value = self.encode(Part::Value, value, &mut headers).await?;
@@ -179,21 +243,20 @@ impl JsonReader {
         content: Content<'_>,
         headers: &mut Vec<(Vec<u8>, NullableBytes)>,
     ) -> Result<NullableBytes, String> {
-        let Content { json, base64, schema_id, is_other_message } = content;
+        let Content { json, base64, schema_id, is_other_message, is_exported } = content;
         let name = part.name();
         let has_schema = schema_id.is_some() || (part == Part::Value && self.format.is_some());
         match (json, base64) {
-            // The consumer prints both forms. The original bytes are sent, if they match the JSON.
-            (Some(json), Some(base64)) if schema_id.is_some() => {
+            // The consumer and the console give both forms. The original bytes are sent, if they match the JSON.
+            (Some(json), Some(base64)) if schema_id.is_some() || is_exported => {
                 let bytes = from_base64(name, &base64)?;
                 let header = headers.iter().rfind(|(key, _)| key == part.header());
-                self.check_bytes_match_json(
-                    part,
-                    header.and_then(|(_, id)| id.as_deref()),
-                    &bytes,
-                    json,
-                )
-                .await?;
+                let header = header.and_then(|(_, id)| id.as_deref());
+                let shown = match serde_json::from_str::<String>(json.get()) {
+                    Ok(text) if is_exported => (text, Style::Readable),
+                    _ => (json.get().to_owned(), Style::Exact),
+                };
+                self.check_bytes_match_json(part, header, &bytes, shown).await?;
                 Ok(Some(bytes))
             }
             // A schema is named, so the JSON is encoded by it.
@@ -238,7 +301,7 @@ impl JsonReader {
         part: Part,
         header: Option<&[u8]>,
         bytes: &[u8],
-        json: &RawValue,
+        (json, style): (String, Style),
     ) -> Result<(), String> {
         let name = part.name();
         let topic_part = (self.topic.as_str(), part);
@@ -248,17 +311,17 @@ impl JsonReader {
         self.readers.learn(catalog, topic_part, id).await.map_err(|why| unreadable(why.message))?;
         let decoded = self
             .readers
-            .decode(topic_part, header, bytes, Style::Exact)
+            .decode(topic_part, header, bytes, style)
             .map_err(|why| unreadable(why.message))?
             .value
             .to_string();
 
         // The same value may be spelled differently, so texts that differ are compared as JSON.
-        if decoded == json.get() {
+        if decoded == json {
             return Ok(());
         }
         if let Ok(from_bytes) = serde_json::from_str::<Value>(&decoded)
-            && let Ok(given) = serde_json::from_str::<Value>(json.get())
+            && let Ok(given) = serde_json::from_str::<Value>(&json)
             && is_same_json(&from_bytes, &given)
         {
             return Ok(());
@@ -333,7 +396,10 @@ fn parse(line: &[u8]) -> Result<Fields<'_>, String> {
     if !line.trim_start().starts_with('{') {
         return Err(r#"each line must be one object, such as {"key":"k","value":"v"}"#.to_owned());
     }
-    let fields: Fields<'_> = serde_json::from_str(line).map_err(|error| {
+    let read = serde_json::from_str::<Fields<'_>>(line).or_else(|error| {
+        serde_json::from_str::<Exported<'_>>(line).map(Fields::from).map_err(|_| error)
+    });
+    let fields = read.map_err(|error| {
         if error.is_eof() {
             "the object does not end in its line".to_owned()
         } else {
@@ -388,5 +454,32 @@ fn is_same_json(left: &Value, right: &Value) -> bool {
                 && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| is_same_json(a, b)))
         }
         _ => left == right,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(line: &str) -> Result<Read, String> {
+        let args = crate::testing::words("-b 127.0.0.1:1 --topic t --json --keep-timestamps");
+        let options = super::super::options::parse(&super::super::USAGE, &args, None).unwrap();
+        let mut reader = JsonReader::new(&options).unwrap();
+        vltava_tools::tool::run(reader.read(line.as_bytes()))
+    }
+
+    #[test]
+    fn an_export_of_the_console_is_read() {
+        let line = r#"{"topic":"t","partition":0,"offset":7,"timestamp":5,"key":null,"value":{"base64":"/w=="},
+            "headers":[["a","b"],["c",{"base64":"AA=="}],["d",null]],"marks":[]}"#;
+        let Read { timestamp, key, value, headers } = read(line).unwrap();
+        assert_eq!((timestamp, key, value), (Some(5), None, Some(vec![0xff])));
+        let expected = [(b'a', Some(vec![b'b'])), (b'c', Some(vec![0])), (b'd', None)];
+        assert_eq!(headers, expected.map(|(key, value)| (vec![key], value)));
+
+        for mark in ["aborted", "masked"] {
+            let marked = line.replace("[]}", &format!("[\"{mark}\"]}}"));
+            assert!(read(&marked).is_err_and(|why| why.contains(mark)), "{mark}");
+        }
     }
 }

@@ -71,10 +71,15 @@ async fn produce(options: Options) -> Result<i32, Exception> {
 
     // Reading standard input blocks, so it gets a thread of its own.
     let (block_sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
+    let line_bytes_max = input::line_bytes_max(options.producer.writing.request_bytes_max);
     std::thread::spawn(move || {
         let stdin = std::io::stdin();
         let prompt = stdin.is_terminal();
-        input::read_blocks(stdin.lock(), prompt, |block| block_sender.blocking_send(block).is_ok());
+        let pass_on = |block| block_sender.blocking_send(Ok(block)).is_ok();
+        if let Err(why) = input::read_blocks(stdin.lock(), prompt, line_bytes_max, pass_on) {
+            // The receiver is gone only if the tool has ended already.
+            let _ = block_sender.blocking_send(Err(why));
+        }
     });
 
     let mut sending = Sending {
@@ -108,10 +113,11 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     }
 }
 
-/// The name of the file behind standard input, for messages.
-fn input_name() -> String {
+/// The error that ends the tool at a line. It names the file behind standard input.
+fn error_in_line(number: usize, why: &str) -> Exception {
     let file = std::fs::canonicalize("/dev/stdin").ok().filter(|path| path.is_file());
-    file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string())
+    let name = file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
+    Exception::plain(format!("{name}, line {number}: {why}\nOnly the lines before it are sent."))
 }
 
 /// Turns lines of input into records, and sends them.
@@ -131,7 +137,10 @@ struct Sending {
 
 impl Sending {
     /// Sends the blocks of input until they end. Keeps the producer running in between.
-    async fn run(&mut self, mut blocks: mpsc::Receiver<Bytes>) -> Result<(), Exception> {
+    async fn run(
+        &mut self,
+        mut blocks: mpsc::Receiver<Result<Bytes, String>>,
+    ) -> Result<(), Exception> {
         loop {
             if self.producer.is_stale() {
                 // Not in the `select!`: each input block would cancel the poll and restart the metadata refresh.
@@ -141,7 +150,8 @@ impl Sending {
             let idle = (Instant::now() + IDLE).into_std();
             tokio::select! {
                 block = blocks.recv() => match block {
-                    Some(block) => self.send(&block).await?,
+                    Some(Ok(block)) => self.send(&block).await?,
+                    Some(Err(why)) => return Err(error_in_line(self.line_number + 1, &why)),
                     None => return Ok(()),
                 },
                 () = self.producer.poll(Some(idle)) => {}
@@ -202,13 +212,7 @@ impl Sending {
             return Ok(());
         }
 
-        let read = json.read(text).await.map_err(|why| {
-            let name = input_name();
-            let number = self.line_number;
-            Exception::plain(format!(
-                "{name}, line {number}: {why}\nOnly the lines before it are sent."
-            ))
-        })?;
+        let read = json.read(text).await.map_err(|why| error_in_line(self.line_number, &why))?;
         let headers = read.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         let record = Record {
             timestamp: read.timestamp.unwrap_or_else(|| Clock::System.now()),

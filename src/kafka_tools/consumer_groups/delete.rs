@@ -17,7 +17,7 @@ use vltava_protocol::wire::messages::offset_delete::{
     OffsetDeleteResponse,
 };
 use vltava_tools::options::{Exception, Given};
-use vltava_tools::say;
+use vltava_tools::{say, say_line};
 
 /// Deletes the selected groups, and prints the outcomes.
 pub(super) async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
@@ -107,7 +107,7 @@ pub(crate) async fn delete_group_offsets(
             print_error("Some partitions have failed: see their rows.");
         }
         Some(ErrorCode::None) => {
-            say(&format!("Request succeeded for deleting offsets from group {group}.\n"));
+            say_line(&format!("Request succeeded for deleting offsets from group {group}."));
         }
         code => print_error(code.unwrap_or(ErrorCode::UnknownServerError).message()),
     }

@@ -13,6 +13,7 @@ use vltava_client::admin::groups::describe_group;
 use vltava_client::admin::groups::{Assignment, Group, Member};
 use vltava_client::cluster::Node;
 use vltava_client::offsets::{Committed, committed};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_tools::options::{Exception, Given};
 use vltava_tools::tool::{joined, say_json};
@@ -101,7 +102,7 @@ async fn group_json(cluster: &mut Cluster, group: &Group) -> Result<Value, Failu
 
 /// Prints a note about a group that is not stable.
 fn print_state_note(group: &Group) {
-    let name = &group.name;
+    let name = OnOneLine(&group.name);
     match group.state.as_str() {
         "Dead" => complain(&format!("\nConsumer group '{name}' does not exist.\n")),
         "Empty" => complain(&format!("\nConsumer group '{name}' has no active members.\n")),

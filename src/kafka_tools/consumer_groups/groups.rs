@@ -1,6 +1,6 @@
 //! Lists and describes groups: classic ones and consumer groups (KIP-848).
 
-use vltava_client::admin::groups::every_group;
+use crate::partial::every_group;
 use vltava_client::{ClientError, Cluster};
 
 /// A group in a list.

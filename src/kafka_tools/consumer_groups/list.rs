@@ -7,6 +7,7 @@ use super::groups::list_groups;
 use crate::columns::Table;
 use vltava_client::Cluster;
 use vltava_protocol::java;
+use vltava_protocol::text::OnOneLine;
 use vltava_tools::options::Given;
 use vltava_tools::{say, tool};
 
@@ -47,7 +48,8 @@ pub(super) async fn list(cluster: &mut Cluster, given: &Given) -> Result<(), Fai
     let with_state = given.has("state");
     let with_type = given.has("type");
     if !with_state && !with_type {
-        let names: Vec<_> = groups.into_iter().map(|group| group.name + "\n").collect();
+        let names: Vec<_> =
+            groups.into_iter().map(|group| format!("{}\n", OnOneLine(&group.name))).collect();
         say(&names.concat());
         return Ok(());
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use vltava_client::Cluster;
 use vltava_protocol::re2;
+use vltava_protocol::text::OnOneLine;
 use vltava_tools::help::commands::groups::CONSUMER_GROUPS;
 use vltava_tools::options::{Exception, Given, Stop, Usage};
 use vltava_tools::{say, tool};
@@ -104,5 +105,5 @@ fn validate(given: &Given) -> i32 {
 /// Prints an error as the tools for groups do, on standard output. The tool goes on.
 pub(crate) fn print_error(message: &str) {
     vltava_tools::output::note_soft_failure();
-    say(&format!("\nError: {message}\n"));
+    say(&format!("\nError: {}\n", OnOneLine(message)));
 }

@@ -6,7 +6,7 @@ use super::groups::selected_groups;
 use super::scope::{
     begin_offsets, committed_partitions, end_offsets, existing_partitions, offsets_at,
 };
-use super::{Failure, plan_file, print_error};
+use super::{Failure, plan_file};
 use crate::columns::{Table, WIDTH_MIN};
 use crate::hash_order::sort_as_hash_map;
 use vltava_client::Cluster;
@@ -16,9 +16,10 @@ use vltava_protocol::clock::Clock;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_tools::options::{Exception, Given};
-use vltava_tools::{say, time};
+use vltava_tools::{complain, convention, say, time};
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -37,11 +38,14 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         // A group can be reset only if it has no members, or does not exist yet.
         match describe_group(cluster, group).await {
             Ok(described) if !matches!(&*described.state, "Empty" | "Dead") => {
-                print_error(&format!(
-                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}. \
+                print_error_beside_plan(
+                    given,
+                    &format!(
+                        "Assignments can only be reset if the group '{group}' is inactive, but the current state is {}. \
                      Stop its consumers first: --describe --members lists them.",
-                    described.state
-                ));
+                        described.state
+                    ),
+                );
                 planned.insert(group.clone(), Offsets::new());
                 continue;
             }
@@ -57,7 +61,10 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
             Some(file_plans) => match file_plans.get(group) {
                 Some(wanted) => within_range(cluster, wanted.clone()).await?,
                 None => {
-                    print_error(&format!("No reset plan for group {group} found"));
+                    print_error_beside_plan(
+                        given,
+                        &format!("No reset plan for group {group} found"),
+                    );
                     Offsets::new()
                 }
             },
@@ -102,6 +109,18 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
     Ok(())
 }
 
+/// The function that prints a message beside a plan. Kafka's tool mixes its messages into an export,
+/// which then cannot be read back.
+fn beside_plan(given: &Given) -> fn(&str) {
+    if given.has("export") && !convention::is_kafkas() { complain } else { say }
+}
+
+/// Prints an error about one group, after which the others are still planned.
+pub(crate) fn print_error_beside_plan(given: &Given, message: &str) {
+    vltava_tools::output::note_soft_failure();
+    beside_plan(given)(&format!("\nError: {}\n", OnOneLine(message)));
+}
+
 /// Returns the new offsets for `partitions`, by the one option that says where to go, such as
 /// `--to-earliest` or `--shift-by`. `current` holds the group's committed offsets. An offset
 /// outside of a partition's log is clamped to it (`within_range`).
@@ -124,18 +143,18 @@ pub(crate) async fn plan(
 
     if let Some(text) = given.value("to-datetime")? {
         let time = datetime(text)?;
-        return offsets_from_time(cluster, &partitions, time).await;
+        return offsets_from_time(cluster, given, &partitions, time).await;
     }
     if let Some(text) = given.value("by-duration")? {
         let ago = java::parse_duration(text)
-            .or_else(|| vltava_protocol::text::parse_span(text))
+            .or_else(|| vltava_protocol::amounts::parse_span(text))
             .ok_or_else(|| {
                 Exception::plain(format!(
                     "--by-duration takes a time such as 15m, 7d or PT15M, not '{text}'."
                 ))
             })?;
-        return offsets_from_time(cluster, &partitions, Clock::System.now().saturating_sub(ago))
-            .await;
+        let time = Clock::System.now().saturating_sub(ago);
+        return offsets_from_time(cluster, given, &partitions, time).await;
     }
 
     if let Some(by) = given.number::<i64>("shift-by")? {
@@ -189,14 +208,16 @@ async fn selected_partitions(
 /// Returns each partition's first offset at or after `time`, or its end if there is none.
 async fn offsets_from_time(
     cluster: &mut Cluster,
+    given: &Given,
     partitions: &[TopicPartition],
     time: Millis,
 ) -> Result<Offsets, Failure> {
+    let tell = beside_plan(given);
     let mut offsets = offsets_at(cluster, partitions, time).await?;
     let ends = end_offsets(cluster, partitions).await?;
     for (partition, offset) in &mut offsets {
         if *offset < 0 {
-            say(&format!(
+            tell(&format!(
                 "\nWarn: Partition {} of {} has no record from that time on, so its end is taken.\n",
                 partition.partition, partition.topic
             ));

@@ -11,9 +11,11 @@ use vltava_client::offsets::{EARLIEST, LATEST, committed, list_offsets};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::java;
+use vltava_protocol::text::counted;
 use vltava_protocol::types::{Millis, PartitionId, TopicPartition};
 use vltava_runtime::pause::Pause;
 use vltava_tools::options::Exception;
+use vltava_tools::output::remark;
 use vltava_tools::tool::{call_timed_out, exception_class};
 
 /// Parses `topic` or `topic:0,1`.
@@ -205,7 +207,15 @@ pub(super) async fn known_ends(
         return Ok(Offsets::new());
     }
     check_topics(cluster, partitions).await?;
-    Ok(known_offsets(cluster, partitions.iter().cloned(), LATEST, 0).await?)
+    let ends = known_offsets(cluster, partitions.iter().cloned(), LATEST, 0).await?;
+
+    // A topic that has been deleted has no end to tell.
+    let mut unknown = partitions.iter().filter(|it| !ends.contains_key(it) && cluster.has(it));
+    if let Some(first) = unknown.next() {
+        let count = counted(1 + unknown.count(), "partition");
+        remark(&format!("The lag of {count} is unknown: no leader has answered for {first}."));
+    }
+    Ok(ends)
 }
 
 /// The end offsets of partitions.

@@ -1,6 +1,5 @@
 //! Prints and checks the indexes of a segment: by offset, by time, of aborted transactions.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -193,7 +192,7 @@ impl Dump<'_> {
     pub(super) fn transaction_index(&mut self, file: &Path) -> Result<(), Failure> {
         // The offset is not needed, but a file with a wrong name must fail.
         base_offset(file)?;
-        let bytes = match fs::read(file) {
+        let bytes = match vltava_tools::user_file::read_stored(file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read.map_err(|error| refused(file, &error))?,
         };

@@ -241,7 +241,7 @@ fn sibling(file: &Path, suffix: &str) -> PathBuf {
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(file).map_err(|error| refused(file, &error))
+    user_file::read_stored(file).map_err(|error| refused(file, &error))
 }
 
 /// The failure of a file that cannot be read.

@@ -97,7 +97,8 @@ fn lock(snapshot: &Path) -> Result<Option<Arc<dyn File>>, String> {
 }
 
 fn load(path: &Path) -> Result<Node, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let bytes = vltava_tools::user_file::read_stored(path)
+        .map_err(|error| format!("{}: {error}", path.display()))?;
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let id = SnapshotId::parse(name).unwrap_or_default();
     let (image, _) = snapshot::image(&bytes, id).map_err(|error| error.to_string())?;

@@ -65,7 +65,7 @@ pub(super) fn random(state: &mut u64) -> u32 {
 fn lines(parsed: &Parsed, path: &str) -> Result<Vec<Vec<u8>>, Exception> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
     say(&format!("Reading payloads from: {}\n", absolute.display()));
-    let bytes = match std::fs::read(path) {
+    let bytes = match user_file::read_up_to(path.as_ref(), user_file::BYTES_MAX) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|error| user_file::refusal(path.as_ref(), &error))?,
     };

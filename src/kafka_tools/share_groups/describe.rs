@@ -9,6 +9,7 @@ use crate::consumer_groups::{Failure, print_error};
 use vltava_client::admin::groups::{ask_group, only_group};
 use vltava_client::cluster::{CoordinatorKind, Node};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::share_group_describe::{
     Assignment, DescribedGroup, ShareGroupDescribeRequest,
@@ -57,7 +58,7 @@ pub(super) async fn describe_group(
 
 /// Prints a note about a group without members. Returns whether the group exists.
 fn print_state_note(group: &DescribedGroup) -> bool {
-    let name = &group.group_id;
+    let name = OnOneLine(&group.group_id);
     match group.group_state.as_str() {
         "Dead" => print_error(&format!("Share group '{name}' does not exist.")),
         "Empty" => complain(&format!("\nShare group '{name}' has no active members.\n")),

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::describe::describe_group;
 use crate::columns::Table;
-use crate::consumer_groups::reset::{Offsets, exported, in_order, plan, table, within_range};
+use crate::consumer_groups::reset::{
+    Offsets, exported, in_order, plan, print_error_beside_plan, table, within_range,
+};
 use crate::consumer_groups::scope::{check_existing, existing_partitions};
 use crate::consumer_groups::{Failure, plan_file, print_error};
 use vltava_client::admin::groups::{self, ask_group};
@@ -85,7 +87,7 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         Some(path) => match plan_file::read(path, std::slice::from_ref(&group))?.remove(&group) {
             Some(wanted) => within_range(cluster, wanted).await?,
             None => {
-                print_error(&format!("No reset plan for group {group} found."));
+                print_error_beside_plan(given, &format!("No reset plan for group {group} found."));
                 Offsets::new()
             }
         },

@@ -7,7 +7,7 @@ use vltava_client::{ClientError, Cluster};
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::wire::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use vltava_tools::options::Exception;
-use vltava_tools::{say, tool};
+use vltava_tools::{say_line, tool};
 
 /// Fails if the application's group has members, unless `--force` allows removing them.
 pub(super) async fn ensure_none(
@@ -34,7 +34,7 @@ pub(super) async fn ensure_none(
         )));
     }
 
-    say(&format!("Force deleting all active members in the group: {id}\n"));
+    say_line(&format!("Force deleting all active members in the group: {id}"));
     if !options.is_dry {
         cluster.retry(async |cluster| remove(cluster, id, &members).await).await?;
     }

@@ -1,16 +1,17 @@
 //! Plans, prints and commits the application's new offsets. Nothing is committed before all of them are known.
 
+use std::collections::BTreeSet;
+
 use super::Options;
-use crate::consumer_groups::Failure;
 use crate::consumer_groups::reset::{Offsets, in_order, plan, within_range};
 use crate::consumer_groups::scope::{begin_offsets, end_offsets, existing_partitions, offsets_at};
+use crate::consumer_groups::{Failure, plan_file};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::consumer::Reset;
 use vltava_client::offsets::{Committer, EARLIEST, LATEST, commit, committed};
 use vltava_protocol::clock::Clock;
-use vltava_protocol::java::parse_integer;
-use vltava_protocol::types::{Offset, TopicPartition};
+use vltava_protocol::types::TopicPartition;
 use vltava_tools::options::Exception;
 use vltava_tools::tool::property;
 use vltava_tools::{output, say, user_file};
@@ -175,22 +176,16 @@ async fn keep_stable(
     Ok(())
 }
 
-fn parse_plan_line(line: &str) -> Option<(TopicPartition, Offset)> {
-    let (topic, numbers) = line.split_once(',')?;
-    let (partition, offset) = numbers.trim_end_matches(',').split_once(',')?;
-    Some((TopicPartition::new(topic, parse_integer(partition)?), parse_integer(offset)?))
-}
-
 /// Parses lines of `TOPIC,PARTITION,OFFSET`, which must name exactly these partitions.
 fn parse_plan(text: &str, partitions: &[TopicPartition]) -> Result<Offsets, Exception> {
     let mut offsets = Offsets::new();
-    for line in text.lines().filter(|line| !line.is_empty()) {
-        let Some((place, offset)) = parse_plan_line(line) else {
-            return Err(Exception::plain(format!(
-                "The line '{line}' is not TOPIC,PARTITION,OFFSET."
-            )));
-        };
-        if !partitions.contains(&place) {
+    let expected = BTreeSet::from_iter(partitions);
+    for row in plan_file::rows(text)? {
+        if row.cells.len() != 3 {
+            return Err(row.error("is not TOPIC,PARTITION,OFFSET"));
+        }
+        let (place, offset) = plan_file::offset_in(&row, 0)?;
+        if !expected.contains(&place) {
             return Err(Exception::plain(format!("{place} is no partition of --input-topics.")));
         }
         offsets.insert(place, offset);

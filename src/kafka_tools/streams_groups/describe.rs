@@ -10,6 +10,7 @@ use crate::hash_order::sort_as_hash_map;
 use vltava_client::admin::groups::{ask_group, only_group};
 use vltava_client::cluster::{CoordinatorKind, Node};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, StreamsGroupDescribeRequest, TaskIds,
@@ -73,7 +74,7 @@ pub(crate) async fn describe_group(
 
 /// Prints a note about a group without members.
 fn print_state_note(group: &DescribedGroup) {
-    let name = &group.group_id;
+    let name = OnOneLine(&group.group_id);
     match group.group_state.as_str() {
         "Dead" => print_error(&format!("Streams group '{name}' does not exist.")),
         "Empty" => say(&format!("\nError: Streams group '{name}' has no active members.\n")),

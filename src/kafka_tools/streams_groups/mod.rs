@@ -14,7 +14,7 @@ use crate::group_types::GroupType;
 use vltava_client::{Cluster, admin};
 use vltava_tools::help::commands::groups::STREAMS_GROUPS;
 use vltava_tools::options::{Exception, Given, Usage};
-use vltava_tools::{say, tool};
+use vltava_tools::{say, say_line, tool};
 
 const USAGE: Usage = Usage::new(&STREAMS_GROUPS);
 const STREAMS: GroupType = GroupType {
@@ -90,16 +90,16 @@ async fn delete(cluster: &mut Cluster, given: &Given) -> Result<(), Failure> {
         say("Deletion of some associated internal topics failed:\n");
     } else if !groups.is_empty() {
         let groups = groups.join("', '");
-        say(&format!(
-            "Deletion of associated internal topics of the streams groups ('{groups}') was successful.\n"
+        say_line(&format!(
+            "Deletion of associated internal topics of the streams groups ('{groups}') was successful."
         ));
     }
     for (group, why) in failed {
         // Kafka's tool still exits with 0 after this. Under Vltava's own conventions the tool
         // fails.
         vltava_tools::output::note_soft_failure();
-        say(&format!(
-            "* Internal topics of the streams group '{group}' could not be deleted due to: {why}\n"
+        say_line(&format!(
+            "* Internal topics of the streams group '{group}' could not be deleted due to: {why}"
         ));
     }
     Ok(())

@@ -7,7 +7,9 @@ use super::{STREAMS, internal_topics};
 use crate::columns::Table;
 use crate::consumer_groups::delete::delete_group_offsets;
 use crate::consumer_groups::options::check_scenario;
-use crate::consumer_groups::reset::{Offsets, exported, in_order, plan, within_range};
+use crate::consumer_groups::reset::{
+    Offsets, exported, in_order, plan, print_error_beside_plan, within_range,
+};
 use crate::consumer_groups::scope::{begin_offsets, end_offsets, existing_partitions, partitions};
 use crate::consumer_groups::{Failure, plan_file, print_error};
 use vltava_client::offsets::{Committer, commit, committed};
@@ -112,9 +114,12 @@ pub(super) async fn reset(cluster: &mut Cluster, given: &Given) -> Result<(), Fa
         // A group that does not exist yet can be reset, like a dead one.
         let state = described.as_ref().map_or("Dead", |described| described.group_state.as_str());
         if !["Empty", "Dead"].contains(&state) {
-            print_error(&format!(
-                "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
-            ));
+            print_error_beside_plan(
+                given,
+                &format!(
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+                ),
+            );
             planned.insert(group.clone(), Offsets::new());
             continue;
         }
@@ -175,7 +180,7 @@ async fn new_offsets(
     }
     if let Some(path) = given.value("from-file")? {
         let Some(wanted) = plan_file::read(path, groups)?.remove(group) else {
-            print_error(&format!("No reset plan for group {group} found."));
+            print_error_beside_plan(given, &format!("No reset plan for group {group} found."));
             return Ok(Offsets::new());
         };
         return within_range(cluster, wanted).await;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::consumer_groups::print_error;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::wire::messages::streams_group_describe::{
     DescribedGroup, TopologyDescription, TopologyDescriptionNode,
 };
@@ -39,7 +40,7 @@ pub(super) fn print(group: &DescribedGroup) -> bool {
 fn text(topology: &TopologyDescription) -> String {
     let mut text = "Topologies:\n".to_owned();
     for part in &topology.subtopologies {
-        text.push_str(&format!("   Sub-topology: {}\n", part.subtopology_id));
+        text.push_str(&format!("   Sub-topology: {}\n", OnOneLine(&part.subtopology_id)));
         for node in &part.nodes {
             text.push_str(&format!("    {}\n", node_text(node, &part.nodes)));
         }
@@ -62,15 +63,15 @@ fn text(topology: &TopologyDescription) -> String {
 /// Joins `names` with commas, sorted and without duplicates.
 fn sorted_list(names: &[String]) -> String {
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
-    names.into_iter().collect::<Vec<_>>().join(", ")
+    OnOneLine(&Vec::from_iter(names).join(", ")).to_string()
 }
 
 /// Formats a node with its successors and its predecessors, which are looked up among `nodes`.
 fn node_text(node: &TopologyDescriptionNode, nodes: &[TopologyDescriptionNode]) -> String {
-    let name = &node.name;
+    let name = OnOneLine(&node.name);
     let or_none = |names: String| if names.is_empty() { "none".to_owned() } else { names };
     let next = or_none(sorted_list(&node.successors));
-    let predecessors = nodes.iter().filter(|other| other.successors.contains(name));
+    let predecessors = nodes.iter().filter(|other| other.successors.contains(&node.name));
     let predecessor_names: Vec<_> = predecessors.map(|other| other.name.clone()).collect();
     let before = or_none(sorted_list(&predecessor_names));
 
@@ -86,7 +87,7 @@ fn node_text(node: &TopologyDescriptionNode, nodes: &[TopologyDescriptionNode]) 
             sorted_list(&node.stores)
         ),
         _ => {
-            let topic = node.sink_topic.as_deref().unwrap_or("null");
+            let topic = OnOneLine(node.sink_topic.as_deref().unwrap_or("null"));
             format!("Sink: {name} (topic: {topic})\n      <-- {before}")
         }
     }

@@ -75,7 +75,7 @@ fn topic_configs(given: &[&str]) -> Result<BTreeMap<String, String>, Exception> 
         let Some((name, value)) = text.split_once('=') else {
             return Err(Exception::plain("--config takes K=V, such as retention.ms=60000."));
         };
-        let value = vltava_tools::amounts::convert_setting(name.trim(), value.trim().to_owned());
+        let value = vltava_protocol::amounts::convert_setting(name.trim(), value.trim().to_owned());
         configs.insert(name.trim().to_owned(), value);
     }
     let class = exception_class(ErrorCode::InvalidConfig);

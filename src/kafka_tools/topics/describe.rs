@@ -12,6 +12,7 @@ use vltava_client::admin::{TIMEOUT_MS, partitions};
 use vltava_client::{ClientError, Cluster};
 use vltava_config::describe::ConfigSource;
 use vltava_protocol::error::ErrorCode;
+use vltava_protocol::text::OnOneLine;
 use vltava_protocol::types::{NodeId, Uuid};
 use vltava_protocol::wire::api_key::ApiKey;
 use vltava_protocol::wire::messages::describe_topic_partitions::{
@@ -291,7 +292,7 @@ fn text(topics: &[Topic], options: &Options, alive: &BTreeSet<NodeId>) -> String
                 topic.name,
                 topic.id,
                 topic.partitions.len(),
-                overrides.join(","),
+                OnOneLine(&overrides.join(",")),
             ));
         }
 

@@ -108,6 +108,7 @@ pub(crate) async fn list_transactions(
             code => return Err(list_failed(id, code)),
         }
     }
+    crate::partial::check_transactions(cluster).await;
     Ok(listed)
 }
 

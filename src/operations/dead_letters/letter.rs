@@ -1,7 +1,7 @@
 //! Reads a dead letter, tests it against a filter, and decides which record to send for it. Pure.
 
 use bytes::Bytes;
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 use serde::Deserialize;
 
 use super::invalid;
@@ -9,13 +9,12 @@ use super::reading::{Original, Stored};
 use super::report::Outcome;
 use vltava_client::ClientError;
 use vltava_protocol::extensions::header::is_masked;
+use vltava_protocol::field::text_pattern;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 use vltava_protocol::wire::records::Record;
 
 /// The beginning of the headers that a broker adds to a dead letter.
 const HEADER_PREFIX: &str = "__dlq.errors.";
-/// The longest text to search for. Its compiled pattern takes hundreds of times as much memory.
-const TEXT_BYTES_MAX: usize = 1_000;
 /// How far a producer's clock may be ahead of the clock of the broker that wrote the letter.
 const CLOCK_SKEW_MS: Millis = 100;
 
@@ -216,12 +215,7 @@ impl<'a> Matcher<'a> {
     /// Compiles the filter's text. Fails if that text is too long.
     pub(super) fn new(filter: &'a Filter) -> Result<Self, ClientError> {
         let Some(text) = &filter.text else { return Ok(Self { filter, text: None }) };
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(invalid(format!("The text to find has more than {TEXT_BYTES_MAX} bytes.")));
-        }
-
-        let pattern = RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
-        Ok(Self { filter, text: Some(pattern.map_err(|error| invalid(error.to_string()))?) })
+        Ok(Self { filter, text: Some(text_pattern(text).map_err(invalid)?) })
     }
 
     /// Tests all conditions that do not need the original record.

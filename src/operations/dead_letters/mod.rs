@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 pub use letter::{Again, Filter};
 pub use receipts::RECEIPTS_SUFFIX;
-pub use report::{Outcome, Report, Sample};
+pub use report::{Outcome, Report, Sample, SampleRecord};
 
 use letter::{Chosen, Content, Letter, Matcher};
 use reading::Originals;
@@ -148,7 +148,10 @@ pub async fn step(
         }
     }
 
-    for one in &chosen {
+    for one in &mut chosen {
+        if order.mode == Mode::Preview && order.filter.again != Again::All {
+            report.hold_back_counted(one);
+        }
         report.add(one, span.partition);
     }
     span.next = first_left_out.unwrap_or(after_letters);

@@ -1,12 +1,13 @@
 //! Counts what has become of the chosen letters, and keeps a few as examples. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::letter::Chosen;
 use vltava_protocol::types::{Millis, Offset, PartitionId};
+use vltava_protocol::wire::records::checksum;
 
 /// How many letters a report shows.
 const SAMPLES_MAX: usize = 20;
@@ -72,7 +73,27 @@ pub struct Sample {
     pub value: Option<String>,
     /// What has become of the letter.
     pub outcome: Outcome,
+    /// The whole record, which a caller may decode by its schema.
+    #[serde(skip)]
+    pub record: SampleRecord,
 }
+
+/// The record that a [`Sample`] stands for.
+#[derive(Debug)]
+pub struct SampleRecord {
+    /// The topic that it came from.
+    pub topic: String,
+    /// Its key.
+    pub key: Option<Bytes>,
+    /// Its value.
+    pub value: Option<Bytes>,
+    /// Its headers.
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// Tells the records of a topic apart: the partition, the offset, and a checksum of the value. The
+/// offset is not enough, since a topic that was created anew has it again.
+type RecordId = (PartitionId, Offset, u32);
 
 /// The outcomes of one or more steps.
 #[derive(Debug, Default, Serialize)]
@@ -90,9 +111,26 @@ pub struct Report {
     pub refusal: Option<String>,
     /// Some of the chosen letters. Those that were sent before give way to the others.
     pub samples: Vec<Sample>,
+    /// The records that a preview has counted as ready, by their topic.
+    #[serde(skip)]
+    pub ready: BTreeMap<String, BTreeSet<RecordId>>,
 }
 
 impl Report {
+    /// Marks a letter as repeated if an earlier step of a preview has counted its record. When
+    /// letters are sent, the receipts do that.
+    pub(super) fn hold_back_counted(&mut self, chosen: &mut Chosen) {
+        if chosen.outcome != Outcome::Ready {
+            return;
+        }
+        let origin = &chosen.letter.origin;
+        let value = chosen.content().value.as_deref().unwrap_or_default();
+        let id = (origin.place.partition, origin.offset, checksum(value));
+        if !self.ready.entry(origin.place.topic.clone()).or_default().insert(id) {
+            chosen.outcome = Outcome::Duplicate;
+        }
+    }
+
     /// Counts a letter from `partition` of the queue.
     pub(super) fn add(&mut self, chosen: &Chosen, partition: PartitionId) {
         *self.outcomes.entry(chosen.outcome).or_default() += 1;
@@ -132,6 +170,12 @@ fn sample(chosen: &Chosen, partition: PartitionId) -> Sample {
         key: shorten_part(&chosen.content().key),
         value: shorten_part(&chosen.content().value),
         outcome: chosen.outcome,
+        record: SampleRecord {
+            topic: letter.origin.place.topic.clone(),
+            key: chosen.content().key.clone(),
+            value: chosen.content().value.clone(),
+            headers: chosen.content().headers.clone(),
+        },
     }
 }
 

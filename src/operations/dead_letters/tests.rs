@@ -136,3 +136,13 @@ fn an_unreadable_receipt_is_an_error() {
     let mut receipts = Receipts::new("dlq.jobs", &ready(&[1]));
     assert!(receipts.take(1, b"key", Some(b"no receipt")).is_err());
 }
+
+#[test]
+fn a_preview_counts_a_record_once_over_all_steps() {
+    let mut report = Report::default();
+    for mut chosen in ready(&[1, 2]).into_iter().chain(ready(&[2, 3])) {
+        report.hold_back_counted(&mut chosen);
+        report.add(&chosen, 0);
+    }
+    assert_eq!(Vec::from_iter(report.outcomes), [(Outcome::Ready, 3), (Outcome::Duplicate, 1)]);
+}

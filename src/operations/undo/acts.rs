@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::{Survey, counted};
+use vltava_client::admin::settings::TOPIC;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::types::{Millis, NodeId, Offset, PartitionId, TopicId};
@@ -450,6 +451,15 @@ impl Survey {
                         });
                     }
 
+                    // The topic may have returned under another name, with these settings.
+                    let mut limits = limits.clone();
+                    if limits.resource_type == TOPIC
+                        && let [only] = lost.as_slice()
+                    {
+                        limits.resource.clone_from(&only.topic.name);
+                    }
+                    let limits = &limits;
+
                     if is_recent || !lost.is_empty() {
                         let what = format!("{}; {}", changed(limits), self.loss(limits, &lost));
                         let kind = Kind::Limits(limits.clone(), lost);
@@ -566,7 +576,7 @@ pub(super) fn value(value: Option<&String>) -> &str {
 /// A change of limits in words.
 fn changed(limits: &Limits) -> String {
     let resource = match (limits.resource_type, limits.resource.as_str()) {
-        (vltava_client::admin::settings::TOPIC, name) => format!("topic {name}"),
+        (TOPIC, name) => format!("topic {name}"),
         (_, "") => "all brokers".to_owned(),
         (_, id) => format!("broker {id}"),
     };

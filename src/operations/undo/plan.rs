@@ -87,6 +87,12 @@ impl Plan {
             }
             (Kind::Limits(limits, lost), _) if lost.len() == 1 || chosen_name.is_none() => {
                 plan.plan_settings(cluster, limits).await?;
+                if let Some(act) = &entry.undoes
+                    && plan.settings.is_some()
+                    && plan.doubts.is_empty()
+                {
+                    plan.doubts.push(format!("this repeats the act {act}, and may delete records"));
+                }
                 for lost in lost {
                     // The setting can be taken back even if the records cannot return.
                     if let Err(error) = plan.restore(cluster, survey, lost, names).await {
@@ -366,10 +372,19 @@ async fn deletes_more(
 
     // Where the limit is not set at this level, it is inherited from the next more general level.
     // Kafka numbers the config sources from the most specific to the most general.
-    let inherited = synonyms
+    let mut inherited = synonyms
         .iter()
         .filter(|synonym| synonym.source > config_source)
         .find_map(|synonym| parse_limit(&synonym.name, synonym.value.as_ref()?));
+    // As in Kafka, the synonyms leave out a retention that the brokers have only in other units.
+    if inherited.is_none() && key.ends_with("retention.ms") {
+        let keys = ["log.retention.minutes", "log.retention.hours"];
+        let values = settings::values(cluster, settings::BROKER, &any_broker, &keys)
+            .await
+            .unwrap_or_default();
+        inherited = keys.iter().find_map(|key| parse_limit(key, values.get(*key)?.as_ref()?));
+    }
+
     let [before, after] = [before, after].map(|value| match value {
         Some(text) => parse_limit(key, text),
         None => inherited,

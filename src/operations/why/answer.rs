@@ -128,7 +128,7 @@ impl Answer {
             text.push_str("\nhistory:\n");
         }
         for line in &self.history {
-            let _ = writeln!(text, "  {line}");
+            let _ = writeln!(text, "  {}", OnOneLine(line));
         }
         text
     }

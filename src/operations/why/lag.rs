@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use super::answer::{Answer, Cause};
 use super::progress::{Pace, Reading};
+use vltava_protocol::advice::Command;
 use vltava_protocol::text::counted;
-use vltava_protocol::text::{quoted, span};
+use vltava_protocol::text::span;
 use vltava_protocol::types::{Millis, Offset, TopicPartition};
 
 /// How long a watch must last to confirm an old lag. It is longer than the commit interval of Kafka
@@ -111,7 +112,7 @@ pub(super) fn explain(facts: &Facts) -> Answer {
     for (partition, _) in &unanswered {
         let cause = Cause::new("the lag in these partitions is unknown");
         let (first_unanswered, _) = unanswered[0];
-        let next = format!("vltava why leader {first_unanswered}");
+        let next = Command::new("vltava why leader").operand(first_unanswered);
         answer = answer
             .because(cause.seen(format!("{partition}: no leader has told its offsets")).next(next));
     }
@@ -188,7 +189,7 @@ fn find_cause(facts: &Facts, partition: &TopicPartition, reading: &Reading) -> O
             return None;
         }
         let cause = Cause::new("a transaction hides the newest records from read_committed");
-        return Some(cause.next(format!("vltava why lso {partition}")));
+        return Some(cause.next(Command::new("vltava why lso").operand(partition)));
     }
 
     if reading.keeps_up() {
@@ -233,7 +234,7 @@ fn unread(facts: &Facts) -> Cause {
         0 => Cause::new("the group has no members")
             .next("start its consumers")
             .next("if they run and assign their partitions themselves, look whether they still commit")
-            .next(format!("vltava why group {}", quoted(&facts.group))),
+            .next(Command::new("vltava why group").operand(&facts.group)),
         _ => Cause::new("no member reads these partitions")
             .next("subscribe a member to the topic, if the group is still to read it"),
     }
@@ -242,10 +243,10 @@ fn unread(facts: &Facts) -> Cause {
 /// The cause for an old lag when the rate of reading is unknown. It never advises skipping records,
 /// because only the application can tell whether a record may be skipped.
 fn overdue(facts: &Facts, reader: &str, reading: &Reading) -> Cause {
-    let group = quoted(&facts.group);
+    let ask = |question| Command::new(question).operand(&facts.group);
     let over_ms = reading.last().at_ms;
     if facts.is_rebalancing && reading.read() == 0 {
-        return Cause::new("the group rebalances").next(format!("vltava why group {group}"));
+        return Cause::new("the group rebalances").next(ask("vltava why group"));
     }
     if reading.last().committed.is_none() && reading.written() == 0 {
         return without_commit();
@@ -257,9 +258,10 @@ fn overdue(facts: &Facts, reader: &str, reading: &Reading) -> Cause {
         }
         _ => format!("{reader} is more than {} behind with its commits", span(facts.patience_ms)),
     };
+    let watch = ask("vltava why lag").option("--seconds", facts.patience_ms / 200);
     Cause::new(what)
         .next("look at that client's log: a record may fail again and again, or its work may take long")
-        .next(format!("if it commits rarely, watch for longer: vltava why lag {group} --seconds {}", facts.patience_ms / 200))
+        .next(format!("if it commits rarely, watch for longer: {watch}"))
 }
 
 /// Names a member for a line of evidence.

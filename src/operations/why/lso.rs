@@ -5,7 +5,8 @@
 //! transaction as its coordinator describes it, if a coordinator was found.
 
 use super::answer::{Answer, Cause};
-use vltava_protocol::text::{quoted, span};
+use vltava_protocol::advice::Command;
+use vltava_protocol::text::span;
 use vltava_protocol::types::{Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition};
 
 /// How long a transaction may be open before it is reported: the default of `transaction.timeout.ms`.
@@ -85,7 +86,10 @@ pub(super) fn explain(facts: &Facts) -> Answer {
         return answer.because(
             Cause::new("a transaction has just ended, or its end is not replicated yet")
                 .seen("no transaction is open in the partition")
-                .next(format!("ask again; if it stays so: vltava why isr {place}")),
+                .next(format!(
+                    "ask again; if it stays so: {}",
+                    Command::new("vltava why isr").operand(place)
+                )),
         );
     };
 
@@ -143,10 +147,11 @@ fn orphan_cause(facts: &Facts, open: &Open) -> Cause {
             .next(format!("if it is still so in {}, the transaction hangs", span(left_ms)));
     }
 
-    Cause::new("a transaction hangs: nobody will end it").seen(why).next(format!(
-        "vltava transactions abort --topic {} --partition {} --start-offset {}",
-        place.topic, place.partition, open.start
-    ))
+    let abort = Command::new("vltava transactions abort")
+        .option("--topic", &place.topic)
+        .option("--partition", place.partition)
+        .option("--start-offset", open.start);
+    Cause::new("a transaction hangs: nobody will end it").seen(why).next(abort)
 }
 
 /// Says why the transaction `open` has not ended, and what to do about it.
@@ -172,9 +177,9 @@ fn find_cause(facts: &Facts, open: &Open) -> Cause {
 
     let cause = Cause::new(format!("the transaction of '{id}' is open")).seen(seen);
     let terminate_step = format!(
-        "only if its producer is gone, discard its records now: vltava transactions forceTerminateTransaction \
-         --transactionalId {}",
-        quoted(id)
+        "only if its producer is gone, discard its records now: {}",
+        Command::new("vltava transactions forceTerminateTransaction")
+            .option("--transactionalId", id)
     );
     // The coordinator aborts the transaction at its time-out. Advise ending it sooner only if the
     // producer has stopped writing.

@@ -8,6 +8,7 @@ use super::leaders::at_leader;
 use super::manifest::Topic;
 use vltava_client::admin::settings::{self, Scope, TOPIC};
 use vltava_client::{ClientError, Cluster};
+use vltava_protocol::advice::Command;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::types::{Millis, TopicPartition};
@@ -146,10 +147,13 @@ impl<'a> Limits<'a> {
         self.raised.iter().map(|(name, former)| {
             let topic = &self.topic.name;
             let value = self.present.get(*name).map_or("", |value| value);
+            let command = Command::new("vltava configs --alter")
+                .option("--topic", topic)
+                .option("--add-config", format!("{name}={former}"));
             format!(
                 "{topic}: {name} is {value} now, because {former} would delete restored records at once. To set it \
-                 back: vltava configs --alter --topic {topic} --add-config {name}={former}{}",
-                vltava_tools::profiles::as_named()
+                 back: {}",
+                vltava_tools::profiles::on_this_cluster(command)
             )
         })
     }

@@ -132,5 +132,5 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
 }
 
 fn print_line(line: String) {
-    say(&format!("{line}\n"));
+    vltava_tools::say_line(&line);
 }

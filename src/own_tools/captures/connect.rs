@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::settings::read_connector;
+use super::connector_file::read_connector;
 use crate::command::Failure;
 use vltava_network::http::{Endpoint, Message, TIMEOUT, Url};
 use vltava_protocol::captures::Settings;

@@ -280,7 +280,10 @@ pub(super) fn differing_settings<'a>(
         // The worker knows these values. The broker compares the records that they have given.
         let is_on_worker =
             theirs.starts_with("${") || (theirs.is_empty() && key.contains(".converter"));
-        theirs != setting(capture, key) && !is_harmless && !is_on_worker && !is_secret(key)
+        // A connector replaces nulls unless it is told otherwise, and a capture only if it is told to.
+        let is_same_by_default = theirs.is_empty() && key.ends_with(".replace.null.with.default");
+        let is_other = theirs != setting(capture, key) && !is_same_by_default;
+        is_other && !is_harmless && !is_on_worker && !is_secret(key)
     };
     let differing = connector.keys().chain(only_in_capture).filter(differs);
     // The name of a hashing setting ends with its salt.

@@ -2,11 +2,13 @@
 //!
 //! A *capture* writes the changes of a PostgreSQL database to topics. The brokers do all the work, and
 //! this command never connects to the database. After a change it waits until the capture's broker
-//! reports the outcome. `settings` reads a new capture's options or file, and `report` prints.
+//! reports the outcome. `settings` reads a new capture's options, `connector_file` its file, and
+//! `report` prints.
 //! `handover` moves the work from and to a connector of Debezium, which it reaches through `connect`.
 //! `verify` waits for a check, and prints its result.
 
 mod connect;
+mod connector_file;
 mod handover;
 mod report;
 pub(crate) mod settings;
@@ -184,7 +186,8 @@ async fn pause(cluster: &mut Cluster, capture: &Status) -> Result<i32, Failure> 
 
     let slot = setting(&capture.settings, SLOT);
     say(&format!(
-        "The capture {name} is paused. The database keeps its log for the slot {slot} meanwhile.\n"
+        "The capture {name} is paused. The database keeps its log for the slot {slot} meanwhile, \
+         unless it limits idle slots.\n"
     ));
     Ok(0)
 }

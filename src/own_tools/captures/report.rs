@@ -119,13 +119,16 @@ pub(super) fn repair_plan(capture: &Status, tables: &[String]) -> String {
     let which = if tables.is_empty() { "all its tables".to_owned() } else { list(tables) };
     let mut plan = format!("The capture {} reads {which} again.\n", capture.name);
     if is_stopped {
-        plan.push_str("If its slot or its position is lost, it begins with a new one, and reads all tables.\n");
+        plan.push_str(
+            "If its slot or its position is lost or stuck, it begins with a new one, \
+             and reads all tables.\n",
+        );
     }
     plan.push_str(
         "Each row is written once more, and each key that has left the database gets a deletion.\n\
          Records without a key cannot be replaced, so their tables are not read.\n\
-         A person whom you have erased from an Iceberg table comes back if the database still has the row.\n\
-         Such a table then reports table-differs.\n",
+         A person whom you have erased from an Iceberg table stays out of it.\n\
+         A check finds that row missing until you delete it in the database.\n",
     );
     plan
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, IsTerminal};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-use serde_json::Value;
 
+use super::connector_file::read_connector;
 use crate::command::Failure;
 use vltava_network::http::unescaped;
 use vltava_protocol::captures::{
@@ -22,12 +22,14 @@ const CERTIFICATES: [&str; 3] = ["database.sslrootcert", "database.sslcert", "da
 const CERTIFICATE_BYTES_MAX: u64 = 16 << 10;
 
 /// What a new capture has otherwise than Debezium, so that each topic stays a copy of its table.
-const EXACT_COPY: [(&str, &str); 4] = [
+const EXACT_COPY: [(&str, &str); 5] = [
     ("skipped.operations", "none"),
     ("include.generated.columns", "false"),
     ("slot.failover", "true"),
     (CLEANUP_POLICY, "compact"),
+    (REPAIRS, "true"),
 ];
+const REPAIRS: &str = "repair.automatically";
 const CLEANUP_POLICY: &str = "topic.creation.default.cleanup.policy";
 const AVRO: [(&str, &str); 2] = [
     ("value.converter.ignore.default.for.nullables", "true"),
@@ -53,8 +55,16 @@ pub(crate) fn exact_copy(settings: &Settings) -> Settings {
     {
         values.remove(CLEANUP_POLICY);
     }
+    if reads_no_rows(settings) {
+        values.remove(REPAIRS);
+    }
     values.extend(unwrapped_nulls(settings));
     values
+}
+
+/// Whether `settings` leave the rows out that tables already have. A repair would write them.
+fn reads_no_rows(settings: &Settings) -> bool {
+    settings.get("snapshot.mode").is_some_and(|mode| ["no_data", "never"].contains(&mode.trim()))
 }
 
 /// Whether [`exact_copy`] gives this value to some captures.
@@ -100,11 +110,16 @@ pub(super) fn with_options(mut settings: Settings, parsed: &Parsed) -> Result<Se
     if parsed.has("iceberg") {
         settings.insert("topic.creation.default.iceberg.mode".to_owned(), "last".to_owned());
     }
-    for (key, value) in given_values(parsed)? {
+    let given = given_values(parsed)?;
+    let has_chosen_repairs = given.contains_key(REPAIRS);
+    for (key, value) in given {
         match value {
             Some(value) => settings.insert(key, value),
             None => settings.remove(&key),
         };
+    }
+    if parsed.has("from") && reads_no_rows(&settings) && !has_chosen_repairs {
+        settings.remove(REPAIRS);
     }
     if parsed.has("from")
         && let Some((key, value)) = unwrapped_nulls(&settings)
@@ -152,28 +167,6 @@ fn given_values(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Fai
     Ok(values)
 }
 
-/// Reads a connector as Kafka Connect's REST interface takes it: `{"name": …, "config": {…}}`, or
-/// only the settings. Returns its name, if it has one.
-pub(super) fn read_connector(text: &str) -> Result<(Option<String>, Settings), String> {
-    // The library's own message never quotes the text, which has a password.
-    let file: Value =
-        serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
-    let config =
-        file.get("config").unwrap_or(&file).as_object().ok_or("it has no object with settings")?;
-
-    let mut settings = Settings::new();
-    for (key, value) in config {
-        match value {
-            Value::Null => continue,
-            Value::String(text) => settings.insert(key.clone(), text.clone()),
-            Value::Bool(_) | Value::Number(_) => settings.insert(key.clone(), value.to_string()),
-            Value::Array(_) | Value::Object(_) => return Err(format!("{key} must be a text")),
-        };
-    }
-    let inner_name = settings.remove("name");
-    Ok((file["name"].as_str().map(str::to_owned).or(inner_name), settings))
-}
-
 /// The settings of the capture `name` of the database at `url`, with records in this `format`.
 pub(super) fn from_url(name: &str, url: &str, format: &str) -> Result<Settings, String> {
     if !["avro", "json"].contains(&format) {
@@ -198,8 +191,12 @@ pub(super) fn from_url(name: &str, url: &str, format: &str) -> Result<Settings, 
 /// settings that begin with `database.`.
 fn read_url(url: &str) -> Option<Settings> {
     let rest = url.strip_prefix("postgresql://").or_else(|| url.strip_prefix("postgres://"))?;
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (login, place) = rest.rsplit_once('@')?;
+    // A password may have a question mark, and a parameter an at sign.
+    let path_at = rest.find('/')?;
+    let login_end = rest[..path_at].rfind('@').or_else(|| rest.split('?').next()?.rfind('@'))?;
+    let login = &rest[..login_end];
+    let rest = &rest[login_end + 1..];
+    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (address, database) = place.split_once('/')?;
 
     let mut values = vec![(DATABASE.to_owned(), database)];

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use vltava_protocol::captures::ConnectorOffset;
 
+use super::connector_file::read_connector;
 use super::handover::{differing_settings, offset_at, read_offset};
-use super::settings::{from_url, read_connector};
+use super::settings::from_url;
 
 #[test]
 fn an_address_gives_the_database_the_login_and_tls() {
@@ -48,6 +49,38 @@ fn a_connector_is_read_with_or_without_its_wrapper() {
         let (name, settings) = read_connector(text).unwrap();
         assert_eq!(name.as_deref(), Some("shop"));
         assert_eq!(Vec::from_iter(settings), [("database.port".to_owned(), "5432".to_owned())]);
+    }
+}
+
+#[test]
+fn a_connector_is_read_as_properties_or_as_a_resource_of_strimzi() {
+    let properties = "name=shop\nconnector.class=Postgres\ndatabase.password=007\n";
+    let resources = concat!(
+        "kind: Secret\nmetadata: {name: login}\n---\n",
+        "kind: KafkaConnector\nmetadata: {name: shop, labels: {team: data}}\n",
+        "spec:\n  class: Postgres\n  tasksMax: 1\n  config:\n    database.password: 007\n",
+    );
+    for text in [properties, resources] {
+        let (name, settings) = read_connector(text).unwrap();
+        assert_eq!(name.as_deref(), Some("shop"));
+        assert_eq!(
+            json!(settings),
+            json!({"connector.class": "Postgres", "database.password": "007"})
+        );
+    }
+    assert!(read_connector("some secret words").unwrap_err().starts_with("it is neither JSON"));
+    assert!(!read_connector("kind: KafkaConnector\nspec: secret").unwrap_err().contains("secret"));
+}
+
+#[test]
+fn a_password_in_an_address_needs_no_escapes() {
+    for password in ["a?b", "a/b", "a@b"] {
+        let url = format!("postgresql://ann:{password}@db/shop?application_name=x@y");
+        let settings = from_url("shop", &url, "json").unwrap();
+        assert_eq!(
+            [&settings["database.password"], &settings["database.hostname"]],
+            [password, "db"]
+        );
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::{FAILING_MAX, OUTCOME_MAX, find, named_tables};
 use crate::command::{FAILED, Failure, UNANSWERED, counted};
 use vltava_client::{Cluster, captures};
+use vltava_protocol::advice::Command;
 use vltava_protocol::captures::{Change, Check, Finding, Goal, Order, Status};
 use vltava_protocol::json::encode;
 use vltava_protocol::text::{OnOneLine, span};
@@ -114,9 +115,12 @@ impl Progress {
 }
 
 pub(super) fn exit_code(check: &Check) -> i32 {
+    // A row that has changed meanwhile has just got a record of all its values.
+    let has_left_out =
+        !check.failures.is_empty() || !check.skipped.is_empty() || check.unproven > 0;
     if !check.findings.is_empty() {
         FAILED
-    } else if !check.failures.is_empty() || check.tables == 0 {
+    } else if has_left_out || check.tables == 0 {
         UNANSWERED
     } else {
         0
@@ -151,7 +155,8 @@ pub(super) fn text(name: &str, check: &Check) -> String {
     }
     if !check.findings.is_empty() {
         lines.push(format!(
-            "`vltava captures --capture {name} --repair` makes the copy equal again."
+            "`{}` makes the copy equal again.",
+            Command::new("vltava captures").option("--capture", name).flag("--repair")
         ));
     } else if exit_code(check) == 0 {
         lines.push("No row differs.".to_owned());

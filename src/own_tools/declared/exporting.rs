@@ -14,7 +14,7 @@ use crate::command::Failure;
 use crate::mirrors::is_private as is_internal_topic;
 use vltava_config::topic_rules;
 use vltava_protocol::mirrors::link::is_secret;
-use vltava_protocol::{captures, tenants};
+use vltava_protocol::{captures, java, tenants};
 
 /// Returns the YAML file that declares what the cluster has. Secrets become references to
 /// variables of the environment.
@@ -22,7 +22,16 @@ pub(super) fn to_yaml(present: &Present) -> Result<String, Failure> {
     // Assigning to a missing key of a JSON value creates the objects on its path.
     let mut file = json!({});
     write_topics(&mut file, present);
+    let variables = variables(present);
     for (item, value) in &present.items {
+        let value = match variables.get(item) {
+            Some(variable) => json!(format!("${{env:{variable}}}")),
+            // A rule has no references, and so no escapes.
+            None if matches!(item, Item::Limit(key) if key.starts_with(topic_rules::PREFIX)) => {
+                json!(value)
+            }
+            None => unquoted_if_possible(value),
+        };
         write_item(&mut file, item, value);
     }
     write_acls(&mut file, present);
@@ -47,53 +56,66 @@ fn write_topics(file: &mut Value, present: &Present) {
 }
 
 /// Writes an item that has a line of its own in the file.
-fn write_item(file: &mut Value, item: &Item, value: &str) {
+fn write_item(file: &mut Value, item: &Item, value: Value) {
     match item {
         // A limit is a setting of all brokers. Its key names either a tenant or a rule for topics.
         Item::Limit(key) => match tenants::prefix_in(key) {
             Some(prefix) => {
                 let limit = if key.starts_with(tenants::DISK) { "disk" } else { "partitions" };
-                file["tenants"][prefix][limit] = unquoted_if_possible(value);
+                file["tenants"][prefix][limit] = value;
             }
-            None => file["rules"][&key[topic_rules::PREFIX.len()..]] = json!(value),
+            None => file["rules"][&key[topic_rules::PREFIX.len()..]] = value,
         },
         Item::Quota(entity, key) => write_quota(file, entity, key, value),
         Item::Password(user, mechanism) => {
             push(&mut file["users"][user]["mechanisms"], json!(mechanism))
         }
-        Item::LinkSetting(link, key) if is_secret(key) => {
-            file["links"][link]["config"][key] = reference(link, key);
-        }
-        Item::CaptureSetting(name, key) => {
-            file["captures"][name]["config"][key] = if captures::is_secret(key) {
-                reference(name, key)
-            } else {
-                unquoted_if_possible(value)
-            };
-        }
-        Item::LinkSetting(link, key) => {
-            file["links"][link]["config"][key] = unquoted_if_possible(value)
-        }
+        Item::CaptureSetting(name, key) => file["captures"][name]["config"][key] = value,
+        Item::LinkSetting(link, key) => file["links"][link]["config"][key] = value,
         // A link or a capture appears through its settings. The others have functions of their own.
         Item::Link(_) | Item::Capture(_) | Item::Topic(_) | Item::Acl(_) | Item::Mirror(..) => {}
     }
 }
 
-/// The reference to the variable that stands for the secret `key` of a link or a capture.
-fn reference(name: &str, key: &str) -> Value {
-    let variable = format!("{name}_{key}").replace(['.', '-'], "_").to_uppercase();
-    json!(format!("${{env:{variable}}}"))
+/// The variable that stands for each secret of a link or a capture. A shell can set each, and no two are the same.
+fn variables(present: &Present) -> BTreeMap<&Item, String> {
+    let mut secrets_by_name = BTreeMap::<String, Vec<&Item>>::new();
+    for item in present.items.keys() {
+        let words = match item {
+            Item::LinkSetting(link, key) if is_secret(key) => format!("{link}_{key}"),
+            Item::CaptureSetting(name, key) if captures::is_secret(key) => format!("{name}_{key}"),
+            _ => continue,
+        };
+        let mut name = words.replace(|it: char| !it.is_ascii_alphanumeric(), "_").to_uppercase();
+        if name.starts_with(|it: char| it.is_ascii_digit()) {
+            name.insert(0, '_');
+        }
+        secrets_by_name.entry(name).or_default().push(item);
+    }
+
+    let mut variables = BTreeMap::new();
+    for (name, secrets) in secrets_by_name {
+        if let [only] = secrets[..] {
+            variables.insert(only, name);
+            continue;
+        }
+        // Serial numbers would shift when a secret is added, and send a password to the wrong server.
+        for item in secrets {
+            variables.insert(item, format!("{name}_{:08X}", java::hash_code(&item.to_string())));
+        }
+    }
+    variables
 }
 
 /// Writes the quota of one named user under that user, and any other into the list `quotas`.
-fn write_quota(file: &mut Value, entity: &Settings, key: &str, value: &str) {
+fn write_quota(file: &mut Value, entity: &Settings, key: &str, value: Value) {
     match entity.get("user") {
         Some(user) if entity.len() == 1 && user != DEFAULT => {
-            file["users"][user]["quotas"][key] = unquoted_if_possible(value);
+            file["users"][user]["quotas"][key] = value;
         }
         _ => {
             let mut quota = json!(entity);
-            quota[key] = unquoted_if_possible(value);
+            quota[key] = value;
             push(&mut file["quotas"], quota);
         }
     }
@@ -111,9 +133,7 @@ fn write_acls(file: &mut Value, present: &Present) {
 
     for ((principal, rule), operations) in operations_by_entry {
         let acl = acl_entry(rule, &operations);
-        // The format refuses a user whose own name begins with `User:`. So the ACLs of such a user
-        // go under `principals`, as do those of all principals that are not users.
-        match principal.strip_prefix("User:").filter(|user| !user.starts_with("User:")) {
+        match principal.strip_prefix("User:") {
             Some(user) => push(&mut file["users"][user]["acls"], acl),
             None => push(&mut file["principals"][principal]["acls"], acl),
         }

@@ -7,12 +7,17 @@ use std::marker::PhantomData;
 
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use serde_saphyr::{Options, Spanned};
+use serde_saphyr::{NonFiniteFloatPolicy, Options, Spanned};
 
+use super::setting::Setting;
 use vltava_protocol::encoding;
 
 /// The most values in one file: 50,000 topics have about a million.
-const NODES_MAX: usize = 10_000_000;
+const NODES_MAX: usize = 3_000_000;
+/// The most documents in one file. A template may write one for each topic.
+const DOCUMENTS_MAX: usize = 250_000;
+/// The deepest nesting of a file. The operations of an ACL lie 6 levels deep.
+const DEPTH_MAX: usize = 16;
 
 /// The entries of a mapping, each with its name and its line.
 pub(super) struct Named<T>(Vec<(String, u64, T)>);
@@ -39,7 +44,7 @@ pub(super) struct File {
 pub(super) struct Topic {
     pub(super) partitions: Option<i32>,
     pub(super) replicas: Option<i16>,
-    pub(super) config: Named<serde_json::Value>,
+    pub(super) config: Named<Setting>,
 }
 
 #[derive(Default, Deserialize)]
@@ -85,7 +90,7 @@ pub(super) struct Tenant {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Link {
-    pub(super) config: Named<serde_json::Value>,
+    pub(super) config: Named<Setting>,
     #[serde(deserialize_with = "list")]
     pub(super) topics: Vec<Spanned<String>>,
 }
@@ -93,7 +98,7 @@ pub(super) struct Link {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Capture {
-    pub(super) config: Named<serde_json::Value>,
+    pub(super) config: Named<Setting>,
 }
 
 /// Parses the YAML documents of a file. An error has the line number, but not the line's text, which
@@ -109,10 +114,17 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
     options.with_snippet = false;
     options.strict_booleans = true;
     options.leading_zero_numbers_as_strings = true;
-    // Set the parser's limits on the size of a document.
+    // A password such as 12e999 is no mistake.
+    options.non_finite_float_policy = NonFiniteFloatPolicy::PassThrough;
+    // Raise the parser's limits, so that they do not depend on the style in which a file is written.
+    options.alias_limits.max_total_replayed_events = NODES_MAX;
     if let Some(budget) = &mut options.budget {
         budget.max_nodes = NODES_MAX;
         budget.max_events = 2 * NODES_MAX;
+        budget.max_depth = DEPTH_MAX;
+        budget.max_documents = DOCUMENTS_MAX;
+        budget.max_anchors = NODES_MAX;
+        budget.max_aliases = NODES_MAX;
         budget.max_merge_keys = NODES_MAX;
         // All topics may refer to one YAML anchor, so allow any number of aliases for each anchor.
         budget.enforce_alias_anchor_ratio = false;
@@ -122,6 +134,11 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
         serde_saphyr::from_str_multiple_with_options::<Option<File>, Vec<_>>(&text, options)
             .map_err(|error| {
                 let line = error.location().map_or(0, |location| location.line());
+                if matches!(error, serde_saphyr::Error::Budget { .. }) {
+                    return format!(
+                        "{path}:{line}: a file may have {DOCUMENTS_MAX} documents with {NODES_MAX} names and values, {DEPTH_MAX} levels deep: split it"
+                    );
+                }
                 let hint = odd_character_hint(&text, line as usize);
                 format!(
                     "{path}:{line}: {}{hint}",
@@ -129,7 +146,21 @@ pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
                 )
             })?;
     // An empty document is `None`.
-    Ok(documents.into_iter().flatten().collect())
+    let mut documents = Vec::from_iter(documents.into_iter().flatten());
+    for setting in documents.iter_mut().flat_map(File::settings) {
+        setting.find_spelling(&text).map_err(|why| format!("{path}:{why}"))?;
+    }
+    Ok(documents)
+}
+
+impl File {
+    /// The settings of all topics, links and captures.
+    fn settings(&mut self) -> impl Iterator<Item = &mut Setting> {
+        let topics = self.topics.values().map(|topic| &mut topic.config);
+        let links = self.links.values().map(|link| &mut link.config);
+        let captures = self.captures.values().map(|capture| &mut capture.config);
+        topics.chain(links).chain(captures).flat_map(Named::values)
+    }
 }
 
 /// Points out a character in the line with this number that is invisible, or that a word processor
@@ -151,6 +182,12 @@ fn list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Vec<T
 /// variable of a template leaves a null, which must not be taken for the default.
 fn empty_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
+}
+
+impl<T> Named<T> {
+    fn values(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|(_, _, value)| value)
+    }
 }
 
 impl<T> IntoIterator for Named<T> {

@@ -25,12 +25,14 @@ mod format;
 mod interruptions;
 mod limits;
 mod lockout;
+mod mistyped;
 pub(super) mod model;
 pub(super) mod overrides;
 mod passwords;
 pub(super) mod present;
 mod record;
 mod references;
+mod setting;
 mod state_topic;
 mod steps;
 #[cfg(test)]
@@ -73,7 +75,9 @@ const ROUNDS_MAX: usize = 3;
 /// Runs `vltava export` and returns the exit code.
 pub(crate) fn export(args: &[String]) -> i32 {
     command::run(&EXPORT, args, async |_, cluster| {
-        vltava_tools::say(&exporting::to_yaml(&Present::read(cluster, None).await?)?);
+        let text = exporting::to_yaml(&Present::read(cluster, None).await?)?;
+        vltava_tools::output::say_all(&text)
+            .map_err(|error| Failure::new(format!("the output is cut off: {error}")))?;
         Ok(0)
     })
 }

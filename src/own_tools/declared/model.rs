@@ -163,8 +163,6 @@ impl fmt::Display for Item {
                 write!(f, "{entry}: {permission} {operation} on ")?;
                 if pattern == "prefixed" {
                     write!(f, "each {resource} with the prefix {name}")?;
-                } else if name != "*" && name.contains('*') {
-                    write!(f, "{resource} {name} (a literal name, in which * is no wildcard)")?;
                 } else {
                     write!(f, "{resource} {name}")?;
                 }

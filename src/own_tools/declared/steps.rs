@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::interruptions::stopped_writes;
+use super::mistyped::why_mistyped;
 use super::model::{Item, Topic};
 use super::overrides::{Change, Overrides, is_harmless, normalized};
 use super::passwords::{Comparison, Comparisons};
@@ -23,11 +24,13 @@ use crate::command::list;
 use vltava_config::{Config, master_key};
 use vltava_metadata::own_settings::ENCRYPTION_KEY;
 use vltava_metadata::{masks, tables};
+use vltava_protocol::advice::Command;
 use vltava_protocol::mirrors::link::{
     ACCEPT_MASKED, FOLLOW_LOSSES, Filter, Link, REPLACE_MASKED, TOPIC_CONFIG,
 };
 use vltava_protocol::mirrors::state::Handover;
 use vltava_protocol::text::OnOneLine;
+use vltava_security::void::why_void;
 
 const LOSS: &str = "allow-loss";
 const UNMASK: &str = "allow-unmask";
@@ -79,6 +82,8 @@ pub(super) struct Plan {
     pub(super) left_to_others: Vec<String>,
     /// What a topic, user or link of the files has beyond the files of all owners. It stays.
     extra: Vec<String>,
+    /// The declared ACLs that the cluster has, and that can never match. They are no difference.
+    void: Vec<String>,
     /// The writes that the steps stop.
     interruptions: Vec<String>,
     /// What this run takes over from other owners.
@@ -145,7 +150,7 @@ impl Plan {
         for step in &self.steps {
             let flags = step.needs.iter().filter(|flag| !is_given(flag));
             options.extend(flags.map(|flag| format!("--{flag}")));
-            options.extend(step.rivals.iter().map(|owner| format!("--take-from {owner}")));
+            options.extend(step.rivals.iter().map(|owner| take_from(owner)));
         }
         options
     }
@@ -159,12 +164,18 @@ impl Plan {
             ('!', &self.unmet),
             ('!', &self.left_to_others),
             ('!', &self.extra),
+            ('!', &self.void),
             ('=', &self.overlaps),
         ] {
             lines.extend(remarks.iter().map(|remark| format!("{mark} {remark}")));
         }
         lines.iter().map(|line| format!("{}\n", OnOneLine(line))).collect()
     }
+}
+
+/// The option by which a run may overwrite what `owner` declares.
+fn take_from(owner: &str) -> String {
+    Command::new("").option("--take-from", owner).into()
 }
 
 impl Planner<'_> {
@@ -225,6 +236,10 @@ impl Planner<'_> {
                 matches!(item, Item::Mirror(link, _) if mirrored.contains(&(link, value.as_str())));
             if present.items.get(item) == Some(value) {
                 self.plan_secret(item);
+                if let Item::Acl(acl) = item {
+                    let why = why_void(acl);
+                    self.plan.void.extend(why.map(|why| format!("{item} can never match: {why}")));
+                }
             } else if !was_started {
                 self.set_item(item, value)?;
             }
@@ -247,6 +262,12 @@ impl Planner<'_> {
     /// Adds the step that gives `item` the declared `value`. Fails if the cluster cannot have it.
     fn set_item(&mut self, item: &Item, value: &String) -> Result<(), String> {
         let Self { wanted, present, .. } = *self;
+        if !present.items.contains_key(item)
+            && let Some(why) = why_mistyped(item)
+        {
+            return Err(wanted.error_about(item, why));
+        }
+
         let needs = match item {
             Item::Limit(_) | Item::Link(_) | Item::Capture(_) if !present.is_vltava => {
                 let why = "only Vltava has rules, tenants, links and captures";
@@ -355,7 +376,9 @@ impl Planner<'_> {
         };
         // A whole user or link may be missing because the command was given the wrong files.
         let has_entry = self.wanted.entries.contains(&item.entry());
-        if !has_entry || matches!(item, Item::Password(..)) {
+        // So may a denial, whose removal opens access. That of a tag has its own option.
+        let opens_access = item.is_denial() && needs.is_empty();
+        if !has_entry || opens_access || matches!(item, Item::Password(..)) {
             needs.push(PRUNE);
         }
         self.push(item, Action::Remove, needs);
@@ -730,6 +753,6 @@ impl fmt::Display for Step {
             }
         }?;
         self.needs.iter().try_for_each(|flag| write!(f, " (needs --{flag})"))?;
-        self.rivals.iter().try_for_each(|owner| write!(f, " (needs --take-from {owner})"))
+        self.rivals.iter().try_for_each(|owner| write!(f, " (needs {})", take_from(owner)))
     }
 }

@@ -13,6 +13,8 @@ use super::wanted::{Secrets, Wanted};
 use vltava_network::sasl::Mechanism;
 use vltava_protocol::mirrors::state::{Handover, Mirror, Phase};
 
+mod spelling;
+
 const NOTHING: &str = "{}";
 const ANN_READS: &str =
     "users: {ann: {acls: [{resource: topic, name: orders, operations: [Read]}]}}";
@@ -235,12 +237,12 @@ fn acl_with(fields: &str) -> String {
 fn a_prefix_looks_different_from_a_name_with_a_star() {
     for (fields, shown) in [
         ("name: pay, pattern: prefixed", "each topic with the prefix pay"),
-        ("name: pay*", "topic pay* (a literal name, in which * is no wildcard)"),
         ("name: '*'", "topic *"),
     ] {
         let plan = Cluster::new().plan(&acl_with(fields));
         assert_eq!(plan, format!("+ User:ann: allow Read on {shown}\n"));
     }
+    assert!(Cluster::new().refusal(&acl_with("name: pay*")).contains("is no wildcard"));
 }
 
 #[test]
@@ -524,6 +526,7 @@ fn an_acl_that_shows_masked_fields_needs_allow_unmask() {
     assert_eq!(consent(&tag_acl("deny"), no_acl), ["allow-unmask"]);
     assert_eq!(consent(no_acl, &tag_acl("deny")), [""; 0]);
     assert_eq!(consent(&tag_acl("allow"), no_acl), [""; 0]);
+    assert_eq!(consent(&tag_acl("deny").replace("/tags/PII", "orders"), no_acl), ["prune"]);
 }
 
 #[test]

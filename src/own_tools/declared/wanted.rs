@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
 use serde_saphyr::Spanned;
 
 use super::model::{Item, Items, Rule, Topic};
@@ -15,10 +14,10 @@ use super::{Settings, format};
 use crate::kubernetes::disks;
 use vltava_config::{keys, parse_value, topic_rules};
 use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::amounts::{convert_setting, parse_size};
 use vltava_protocol::mirrors::link::{Filter, Link, PREFIX, is_secret};
 use vltava_protocol::{captures, tenants};
 use vltava_security::vocabulary::CLUSTER_NAME;
-use vltava_tools::amounts::convert_setting;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The deepest nesting of folders. It ends the search in a loop of symbolic links.
@@ -176,13 +175,6 @@ impl Wanted {
             return Err((line, format!("{item} stands at {earlier} too")));
         }
 
-        // An editor may have put these in the place of blanks and quotes. In an ACL nothing else would show it.
-        if let Some(odd) =
-            item.to_string().chars().find(|letter| "\u{a0}\u{200b}\u{feff}“”‘’".contains(*letter))
-        {
-            return Err((line, format!("{item} has the character {}", odd.escape_default())));
-        }
-
         self.entries.insert(item.entry());
         if !matches!(item, Item::Topic(_)) {
             self.items.insert(item, value);
@@ -212,9 +204,8 @@ impl Wanted {
         let item = Item::Topic(name.clone());
         let mut settings = Settings::new();
         for (key, line, value) in config {
-            let text = setting_text(&value)
-                .and_then(|text| self.resolve_setting(&item, &key, text))
-                .map_err(|why| (line, why))?;
+            let text =
+                self.resolve_setting(&item, &key, value.text(&key)).map_err(|why| (line, why))?;
             let text = convert_setting(&key, text);
             // An unknown name is left to the cluster, which may be of another release or vendor.
             if let Some(known) = keys::find(keys::TOPIC, &key) {
@@ -295,9 +286,11 @@ impl Wanted {
     fn add_tenant(&mut self, prefix: &str, line: u64, tenant: &format::Tenant) -> Checked {
         if let Some(size) = &tenant.disk {
             let key = format!("{}{prefix}", tenants::DISK);
-            // A size may have a unit of the commands, such as `10GiB`, or of Kubernetes (`10Gi`).
-            let size = convert_setting(&key, size.clone());
-            let bytes = disks::bytes(&size).map_err(|failure| (line, failure.why))?;
+            // Beyond the units of the commands, a size may be any quantity of Kubernetes.
+            let bytes = match parse_size(size) {
+                Some(bytes) => u128::from(bytes.unsigned_abs()),
+                None => disks::bytes(size).map_err(|failure| (line, failure.why))?,
+            };
             self.add(Item::Limit(key), line, bytes.to_string())?;
         }
         if let Some(count) = tenant.partitions {
@@ -313,9 +306,6 @@ impl Wanted {
     /// Adds a user's SCRAM credentials, quotas and ACLs. A password must be a reference, so that
     /// the files hold no secret.
     fn add_user(&mut self, name: &str, line: u64, mut user: format::User) -> Checked {
-        if name.starts_with("User:") {
-            return Err((line, format!("write the user {name} without User:")));
-        }
         // A user with a password gets SCRAM-SHA-512 by default. `password_secret` names a Secret of
         // Kubernetes that only the Helm chart can read. Here it only says that the user has a password.
         if user.mechanisms.is_empty() && (user.password.is_some() || user.password_secret.is_some())
@@ -374,7 +364,7 @@ impl Wanted {
     fn add_capture(&mut self, name: &str, line: u64, capture: format::Capture) -> Checked {
         self.add(Item::Capture(name.to_owned()), line, NO_VALUE)?;
         for (key, line, value) in capture.config {
-            let text = setting_text(&value).map_err(|why| (line, why))?;
+            let text = value.text(&key);
             let item = Item::CaptureSetting(name.to_owned(), key.clone());
             if captures::is_secret(&key) {
                 self.add_secret(item, line, text)?;
@@ -389,7 +379,7 @@ impl Wanted {
     fn add_link(&mut self, name: &str, line: u64, link: format::Link) -> Checked {
         self.add(Item::Link(name.to_owned()), line, NO_VALUE)?;
         for (key, line, value) in link.config {
-            let text = setting_text(&value).map_err(|why| (line, why))?;
+            let text = value.text(&key);
             let item = Item::LinkSetting(name.to_owned(), key.clone());
             if is_secret(&key) {
                 self.add_secret(item, line, text)?
@@ -513,33 +503,6 @@ fn find_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> std::io::R
 
 /// Reads a file of limited size.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    use std::io::Read;
-    let mut bytes = Vec::new();
-    match std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-    {
-        Ok(size) if size as u64 <= FILE_BYTES_MAX => Ok(bytes),
-        Ok(_) => Err(format!("{} has more than {FILE_BYTES_MAX} bytes", path.display())),
-        Err(error) => Err(format!("{} cannot be read: {error}", path.display())),
-    }
-}
-
-/// A setting's value as Kafka takes it: a list has commas.
-fn setting_text(value: &Value) -> Result<String, String> {
-    match value {
-        Value::String(text) => Ok(text.trim_end_matches('\n').to_owned()),
-        Value::Array(elements) => {
-            Ok(elements.iter().map(setting_text).collect::<Result<Vec<_>, _>>()?.join(","))
-        }
-        // Helm prints a large number as 8.64e+07.
-        Value::Number(number) if number.is_f64() => {
-            Ok(number.as_f64().unwrap_or_default().to_string())
-        }
-        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        Value::Null | Value::Object(_) => {
-            Err("a setting needs a value or a list, not null or a mapping: write its name with \
-                 dots, as in retention.ms: 1000"
-                .to_owned())
-        }
-    }
+    vltava_tools::user_file::read_up_to(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }

@@ -3,15 +3,20 @@
 //! A Job has neither the nodes' Secrets nor their files. So it refuses nothing that a value from
 //! there could put right.
 
+use std::collections::BTreeMap;
+
 use super::plan::{Plan, Pool, Settings};
 use vltava_config::container::{self, Image};
 use vltava_config::{Config, keys, parse_value};
+use vltava_network::http::Url;
+use vltava_network::ldap::Directory;
 use vltava_objects::archive;
 use vltava_protocol::collect::CollectMap;
 use vltava_security::listener::ListenerSecurity;
 
 /// The beginning of a reference, which only a node can resolve.
 const REFERENCE: &str = "${";
+const LDAP_URL: &str = "java.naming.provider.url";
 
 /// The configuration of a pool, as far as a Job can know it.
 pub(super) struct Known {
@@ -61,6 +66,7 @@ fn check_value(name: &str, text: &str) -> Result<(), String> {
 /// node can tell.
 fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
     let mut settings = pod_settings(plan, pool)?;
+    check_plaintext(&settings)?;
     let mut unknown = settings.clone();
     unknown.retain(|_, text| text.contains(REFERENCE));
     let unreadable = unknown.iter().filter(|(name, text)| check_value(name, text).is_err());
@@ -82,6 +88,48 @@ fn pool_config(plan: &Plan, pool: &Pool) -> Result<Option<Known>, String> {
             if is_complete && !is_about_unknown { Err(why) } else { Ok(None) }
         }
     }
+}
+
+/// Fails if the nodes would refuse to send a secret to another machine in clear text.
+fn check_plaintext(settings: &Settings) -> Result<(), String> {
+    let get = |key: &str| settings.get(key).map_or("", |text| text.trim());
+    let has_catalog_login =
+        !get("iceberg.catalog.token").is_empty() || !get("iceberg.catalog.credential").is_empty();
+    let uses_vault = !get("encryption.keys.location").is_empty()
+        || settings.values().any(|text| text.contains("${vault:"));
+
+    for (key, service, is_used) in [
+        ("vault.address", "vault", uses_vault),
+        ("console.oidc.issuer.url", "console.oidc", true),
+        ("iceberg.catalog.uri", "iceberg.catalog", has_catalog_login),
+        ("iceberg.catalog.oauth2.server.uri", "iceberg.catalog", has_catalog_login),
+    ] {
+        let consent = format!("{service}.plaintext.passwords");
+        let is_forbidden = ["", "false"].contains(&get(&consent).to_lowercase().as_str());
+        let is_exposed = !get(key).contains(REFERENCE)
+            && Url::parse(get(key)).is_some_and(|url| url.is_exposed());
+        if is_used && is_exposed && is_forbidden {
+            return Err(format!(
+                "{key}: secrets would go there in clear text. Use https://, or set {consent}=true"
+            ));
+        }
+    }
+
+    // The other settings of the directory may name files, which a Job lacks.
+    let mut addressing = BTreeMap::new();
+    for key in [LDAP_URL, "java.naming.security.protocol", "starttls.enable", "plaintext.passwords"]
+    {
+        if let Some(text) = settings.get(&format!("ldap.{key}")) {
+            addressing.insert(key.to_owned(), text.clone());
+        }
+    }
+    if !addressing.contains_key(LDAP_URL)
+        || addressing.values().any(|text| text.contains(REFERENCE))
+    {
+        return Ok(());
+    }
+    let has_groups = false;
+    Directory::shared(addressing, has_groups).map(drop)
 }
 
 fn check_store(config: &Config) -> Result<(), String> {

@@ -85,7 +85,7 @@ impl Job {
     fn new(parsed: &Parsed) -> Result<Self, Failure> {
         let path = parsed.value("plan").ok_or_else(|| Failure::misread("--plan is missing"))?;
         let unread = |why: String| Failure::new(format!("{path}: {why}"));
-        let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+        let bytes = vltava_tools::user_file::read(path)?;
         let plan = serde_json::from_slice(&bytes).map_err(|error| unread(error.to_string()))?;
         let command_config = parsed.value("command-config").map(str::to_owned);
         let kubernetes = Kubernetes::for_pod()?;

@@ -84,6 +84,18 @@ fn a_wrong_setting_is_named() {
         check("replica.fetch.wait.max.ms=60000 replica.socket.timeout.ms=${env:MS}"),
         Ok(())
     );
+
+    for (service, exposed) in [
+        ("ldap", "ldap.java.naming.provider.url=ldap://a.test"),
+        ("vault", "vault.address=http://a.test ssl.key.password=${vault:kafka:key}"),
+        ("console.oidc", "console.oidc.issuer.url=http://a.test"),
+        ("iceberg.catalog", "iceberg.catalog.uri=http://a.test iceberg.catalog.token=${env:T}"),
+    ] {
+        let consent = format!("{service}.plaintext.passwords=true");
+        assert!(check(exposed).is_err_and(|why| why.contains(&consent)), "{service}");
+        let consented = check(&format!("{exposed} {consent}"));
+        assert!(!consented.is_err_and(|why| why.contains("clear text")), "{service}");
+    }
 }
 
 #[test]

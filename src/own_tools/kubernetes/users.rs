@@ -19,6 +19,7 @@ use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl::Acl;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::ErrorCode;
+use vltava_security::void::why_void;
 use vltava_tools::say;
 
 /// Brings credentials and ACLs in line with the plan: adds the new ACLs, deletes the users and ACLs
@@ -46,6 +47,11 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
         .collect_map();
     let recorded = job.record().users;
 
+    let wanted_acls = acls_of(&wanted)?;
+    if let Some(why) = wanted_acls.difference(&acls_of(&recorded)?).find_map(why_void) {
+        return Err(Failure::new(format!("a new ACL can never match: {why}")));
+    }
+
     // Record the old and the new ACLs first, so that the next run knows of everything that this one
     // may have made before it failed.
     let mut old_and_new = recorded.clone();
@@ -54,7 +60,6 @@ pub(super) async fn apply(job: &Job, cluster: &mut Cluster) -> Result<(), Failur
     }
     job.note(|record| record.users = old_and_new).await?;
 
-    let wanted_acls = acls_of(&wanted)?;
     if !wanted_acls.is_empty() {
         let request = acls::create_request(wanted_acls.iter().cloned());
         cluster.retry(async |cluster| cluster.call(&request).await).await?;

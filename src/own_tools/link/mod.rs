@@ -6,6 +6,7 @@
 //!
 //! `look` asks one cluster, and changes nothing. `judge` compares the two, and is pure.
 
+mod fencing;
 mod judge;
 mod look;
 #[cfg(test)]
@@ -141,6 +142,13 @@ pub(super) async fn findings(
     let mut findings = judge::judge(&source, &destination, &topics, &accepted);
     // Add what the link's latest sync of offsets, ACLs and the like has left undone.
     judge::sync(&mut findings, &copier_status(cluster, &link.name).await?);
+    // A source without an authorizer refuses nothing, and a link with a prefix never fences.
+    let is_guarded = source.has_policy || !matches!(source.acls, Ok(None));
+    if is_guarded && source.mirrored_back.is_some() && link.prefix().is_none() {
+        // A switch fences with the operator's permissions.
+        let level = if switched.is_some() { Level::Difference } else { Level::Obstacle };
+        fencing::check(&mut findings, cluster, &link.name, level).await;
+    }
     if switched.is_some() {
         // A planned switch waits for the last records and offsets, and itself names the topics that
         // stay behind, so these differences do not apply.

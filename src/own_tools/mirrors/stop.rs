@@ -12,6 +12,7 @@ use crate::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
 use vltava_client::admin::acls;
 use vltava_client::mirrors::{self, Action};
+use vltava_protocol::advice::Command;
 use vltava_protocol::mirrors::link::{ACCEPT_MASKED, Link};
 use vltava_protocol::mirrors::state::{Described, Handover, Phase, State};
 use vltava_security::vocabulary::spelled;
@@ -182,7 +183,10 @@ fn fence_advice(link_name: &str, stopped: &[Described]) -> String {
     format!(
         "The source is not fenced: it goes on taking writes, and the link's sync goes on copying from it.\n\
          If its clients are to move here, fence it:\n  \
-         vltava cluster-mirrors --stop --now --fence --mirror {link_name} --topics {topics}\n"
+         {}\n",
+        Command::new("vltava cluster-mirrors --stop --now --fence")
+            .option("--mirror", link_name)
+            .option("--topics", topics)
     )
 }
 

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{LATEST, Outcome, Run, kind, optional, plain, read, version};
 use crate::command::{self, FAILED, Failure};
+use vltava_protocol::text::OnOneLine;
 use vltava_schemas::Format;
 use vltava_schemas::catalog::{Source as _, diff, escaped};
 
@@ -133,7 +134,7 @@ impl Run<'_> {
         };
         let id = &described["id"];
         let number = &described["version"];
-        let text = format!("{subject}: version {number}, id {id}\n");
+        let text = format!("{}: version {number}, id {id}\n", OnOneLine(subject));
         Ok(Outcome::new(json!({"subject": subject, "version": number, "id": id}), text))
     }
 
@@ -168,7 +169,8 @@ impl Run<'_> {
 
         let how = if permanent { " permanently" } else { "" };
         let noun = if numbers.len() == 1 { "version" } else { "versions" };
-        let text = format!("{subject}: deleted{how} {noun} {}\n", command::list(&numbers));
+        let text =
+            format!("{}: deleted{how} {noun} {}\n", OnOneLine(subject), command::list(&numbers));
         Ok(Outcome::new(
             json!({"subject": subject, "versions": numbers, "permanent": permanent}),
             text,

@@ -94,7 +94,7 @@ fn for_request(config: &Value) -> Value {
     Value::Object(fields.collect())
 }
 
-/// Escapes the control characters that JSON allows as they are, so that `say` does not replace them.
+/// Escapes the control characters that JSON allows as they are, so that no terminal is controlled by the file.
 fn escape_control(letter: char) -> String {
     match letter {
         '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),

@@ -52,6 +52,20 @@ impl Commands {
         })
     }
 
+    /// The obstacle, if no command checks that `target` can run on the nodes. Only their machines
+    /// show a setting or an argument that `target` would misread or lack.
+    pub(super) fn lacking_check(&self, target: Software) -> Option<String> {
+        let is_back = target == Software::Kafka;
+        if self.check.as_ref().is_some_and(|check| check.contains("--back") == is_back) {
+            return None;
+        }
+        Some(format!(
+            "the nodes' settings and files are not examined, so {target} could start with other \
+             passwords, permissions or retention. Next: give --check 'ssh {{host}} vltava takeover \
+             check FILE {{back}}'"
+        ))
+    }
+
     /// Checks that each command can be filled in for each node, and that it stops only that node.
     pub(super) fn check_for(&self, members: &[Member]) -> Result<(), Failure> {
         for template in self.check.iter().chain([&self.stop, &self.start]) {
@@ -117,5 +131,19 @@ mod tests {
         assert!(why.starts_with("--start is missing"), "{why}");
         assert!(commands(Software::Vltava, &["--stop", "halt", "--start", " "]).is_err());
         assert!(commands(Software::Vltava, &["--dry-run"]).is_ok());
+    }
+
+    #[test]
+    fn nodes_must_be_checked_in_the_direction_of_the_takeover() {
+        let is_checked = |target, check: &[&str]| {
+            let options = [&["--systemd"][..], check].concat();
+            commands(target, &options).expect("nothing is missing").lacking_check(target).is_none()
+        };
+        for target in [Software::Kafka, Software::Vltava] {
+            assert!(!is_checked(target, &[]));
+            assert!(is_checked(target, &["--check", "check {back}"]));
+        }
+        assert!(!is_checked(Software::Kafka, &["--check", "check"]));
+        assert!(!is_checked(Software::Vltava, &["--check", "check --back"]));
     }
 }

@@ -153,7 +153,10 @@ async fn obstacles(
     }
 
     if target == Software::Kafka {
-        obstacles.extend(obstacles_in_files(watcher.cluster, commands, remaining).await);
+        obstacles.extend(obstacles_in_files(watcher.cluster, remaining).await);
+    }
+    if !remaining.is_empty() {
+        obstacles.extend(commands.lacking_check(target));
     }
 
     let Some(template) = &commands.check else { return Ok(obstacles) };
@@ -168,27 +171,20 @@ async fn obstacles(
 
 /// Has the brokers among `remaining` examine their files for segments that Kafka cannot read. No
 /// setting shows these, because a topic keeps them when its encryption ends.
-async fn obstacles_in_files(
-    cluster: &mut Cluster,
-    commands: &Commands,
-    remaining: &[Member],
-) -> Vec<String> {
+async fn obstacles_in_files(cluster: &mut Cluster, remaining: &[Member]) -> Vec<String> {
     let brokers = remaining.iter().filter(|member| member.controller.is_none());
     let brokers = Vec::from_iter(brokers.map(|member| member.id));
-    let is_checked = commands.check.as_ref().is_some_and(|check| check.contains("--back"));
 
     let mut obstacles = Vec::new();
     for (id, answer) in log_dirs::encrypted_topics(cluster, &brokers).await {
-        match answer {
-            Ok(topics) if topics.is_empty() => {}
-            Ok(topics) => obstacles.push(format!(
+        // The files of a broker that does not answer are left to the command of `--check`.
+        if let Ok(topics) = answer
+            && !topics.is_empty()
+        {
+            obstacles.push(format!(
                 "node {id}: Kafka cannot read the encrypted segments of {topics}. Next: {}",
                 support::ENCRYPTION.remedy
-            )),
-            Err(_) if is_checked => {}
-            Err(error) => obstacles.push(format!(
-                "node {id}: its files are not examined: {error}. Next: give --check, with {{back}}"
-            )),
+            ));
         }
     }
     obstacles

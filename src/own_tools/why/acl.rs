@@ -6,8 +6,8 @@ use vltava_config::OPA_AUTHORIZER;
 use vltava_metadata::Image;
 use vltava_operations::why::{Answer, Cause};
 use vltava_protocol::acl::{Acl, TAGS, tag_resource};
+use vltava_protocol::advice::Command;
 use vltava_protocol::principal::{GROUP, Groups, Principal, is_group_or_role};
-use vltava_protocol::text::quoted;
 use vltava_protocol::types::Uuid;
 use vltava_security::authorizer::{Action, Authorizer, Rule, Subject};
 use vltava_security::groups::Membership;
@@ -17,6 +17,7 @@ use vltava_security::vocabulary::{
     CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceType, WILDCARD,
     WILDCARD_PRINCIPAL, in_words,
 };
+use vltava_security::void::why_void;
 
 /// An authorization question, and all the facts that decide it.
 #[derive(Clone, Debug)]
@@ -124,7 +125,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         Rule::Acl(acl) => denied.because(
             Cause::new("an ACL denies it, and a denial wins over all permissions")
                 .seen(format!("{}{through}", in_words(acl)))
-                .next(format!("if it is wrong: vltava acls --remove {}", options(acl))),
+                .next(format!("if it is wrong: {}", command("vltava acls --remove", acl))),
         ),
         // No ACL applies, so the request is denied by default.
         _ => denied.because(lacking(facts, membership.as_ref())),
@@ -207,7 +208,10 @@ fn lacking(facts: &Facts, membership: Option<&Membership>) -> Cause {
         operation: facts.operation.code(),
         permission_type: PermissionType::Allow.code(),
     };
-    cause.next(format!("to allow it: vltava acls --add {}", options(&wanted)))
+    match why_void(&wanted) {
+        Some(why) => cause.seen(format!("an ACL for exactly this would be refused: {why}")),
+        None => cause.next(format!("to allow it: {}", command("vltava acls --add", &wanted))),
+    }
 }
 
 /// Returns the reason why an allowing ACL that nearly matches the question does not apply, or `None` if
@@ -258,33 +262,31 @@ fn near_miss(facts: &Facts, acl: &Acl, membership: Option<&Membership>) -> Optio
     }
 }
 
-/// Returns the options with which `vltava acls` adds or removes this ACL.
-fn options(acl: &Acl) -> String {
+/// The command that begins with `start`, and adds or removes this ACL.
+fn command(start: &'static str, acl: &Acl) -> Command {
     let permission =
         if acl.permission_type == PermissionType::Deny.code() { "deny" } else { "allow" };
-    let name = quoted(&acl.resource_name);
-    let resource = match ResourceType::from_code(acl.resource_type) {
-        Some(ResourceType::Topic) => format!("--topic {name}"),
-        Some(ResourceType::Group) => format!("--group {name}"),
-        Some(ResourceType::TransactionalId) => format!("--transactional-id {name}"),
-        Some(ResourceType::DelegationToken) => format!("--delegation-token {name}"),
-        Some(ResourceType::User) => format!("--user-principal {name}"),
-        _ => "--cluster".to_owned(),
-    };
-    let prefixed = if acl.pattern_type == PatternType::Prefixed.code() {
-        " --resource-pattern-type prefixed"
-    } else {
-        ""
-    };
-    let host = match acl.host.as_str() {
-        WILDCARD => String::new(),
-        host => format!(" --{permission}-host {}", quoted(host)),
-    };
+    let mut command =
+        Command::new(start).option(&format!("--{permission}-principal"), &acl.principal);
+    if acl.host != WILDCARD {
+        command = command.option(&format!("--{permission}-host"), &acl.host);
+    }
     let operation = Operation::from_code(acl.operation).map_or("All", Operation::spelled);
-    let principal = quoted(&acl.principal);
-    format!(
-        "--{permission}-principal {principal}{host} --operation {operation} {resource}{prefixed}"
-    )
+    command = command.option("--operation", operation);
+
+    let name = &acl.resource_name;
+    command = match ResourceType::from_code(acl.resource_type) {
+        Some(ResourceType::Topic) => command.option("--topic", name),
+        Some(ResourceType::Group) => command.option("--group", name),
+        Some(ResourceType::TransactionalId) => command.option("--transactional-id", name),
+        Some(ResourceType::DelegationToken) => command.option("--delegation-token", name),
+        Some(ResourceType::User) => command.option("--user-principal", name),
+        _ => command.flag("--cluster"),
+    };
+    if acl.pattern_type == PatternType::Prefixed.code() {
+        command = command.flag("--resource-pattern-type prefixed");
+    }
+    command
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use crate::units;
 use vltava_operations::why::{Answer, Cause};
+use vltava_protocol::advice::Command;
 use vltava_protocol::captures::{Phase, Report, Status};
 use vltava_protocol::text::{counted, span};
 
@@ -27,29 +28,31 @@ pub(super) fn answer(status: &Status) -> Answer {
 }
 
 fn causes(status: &Status, report: &Report) -> Vec<Cause> {
-    let name = &status.name;
-    let repair = format!("vltava captures --capture {name} --repair");
+    let command =
+        |action| Command::new("vltava captures").option("--capture", &status.name).flag(action);
+    let repair = command("--repair").to_string();
     let size =
         |bytes: Option<i64>| units::size(bytes.and_then(|it| u64::try_from(it).ok()).unwrap_or(0));
+    let waits_for_standby =
+        report.waits_for.as_ref().is_some_and(|it| it.starts_with("the standby"));
     let mut causes = Vec::new();
 
     match (report.phase, &report.failure, status.lag_ms) {
         (Phase::Stopped, Some(failure), _) => {
             causes.push(Cause::new("going on would leave a gap").seen(failure).next(&repair));
         }
+        (Phase::Paused, Some(failure), _) => {
+            causes.push(Cause::new("it is paused, and could not go on").seen(failure));
+        }
         (_, Some(failure), _) => causes.push(Cause::new("it fails, and tries again").seen(failure)),
         (Phase::Paused, ..) => {
-            causes.push(
-                Cause::new("it is paused")
-                    .next(format!("vltava captures --capture {name} --resume")),
-            );
+            causes.push(Cause::new("it is paused").next(command("--resume")));
         }
-        (Phase::Halted, ..) => {
-            causes.push(Cause::new("it is being handed back to a connector").next(format!(
-                "vltava captures --capture {name} --hand-back URL, or --resume to keep the capture"
-            )))
-        }
-        (_, _, Some(lag_ms @ 1..)) => causes.push(
+        (Phase::Halted, ..) => causes.push(
+            Cause::new("it is being handed back to a connector")
+                .next(format!("{}, or --resume to keep the capture", command("--hand-back URL"))),
+        ),
+        (_, _, Some(lag_ms @ 1..)) if !waits_for_standby => causes.push(
             Cause::new("it has more of the database's log to read")
                 .seen(format!("{} of log, and {} behind", size(report.lag_bytes), span(lag_ms)))
                 .next("wait: the database sends a large transaction only after its commit"),
@@ -64,7 +67,11 @@ fn causes(status: &Status, report: &Report) -> Vec<Cause> {
         )));
     }
     if let Some(what) = &report.waits_for {
-        causes.push(Cause::new(format!("it waits for {what}")));
+        let mut cause = Cause::new(format!("it waits for {what}"));
+        if waits_for_standby {
+            cause = cause.next("start that standby, or take its slot out of the setting");
+        }
+        causes.push(cause);
     }
     if report.kept_bytes.is_some_and(|bytes| bytes > report.kept_bytes_max) {
         causes.push(
@@ -92,6 +99,17 @@ mod tests {
             ..Default::default()
         };
         answer(&status).text()
+    }
+
+    #[test]
+    fn a_standby_that_is_down_is_not_taken_for_a_large_transaction() {
+        let waits_for = Some("the standby with the slot second".to_owned());
+        let report = Some(Report { phase: Phase::Streaming, waits_for, ..Default::default() });
+        let text = answer(&Status { report, lag_ms: Some(9_000), ..Default::default() }).text();
+        assert!(
+            text.contains("start that standby") && !text.contains("large transaction"),
+            "{text}"
+        );
     }
 
     #[test]

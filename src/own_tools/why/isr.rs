@@ -2,6 +2,7 @@
 
 use crate::units::span;
 use vltava_operations::why::{Answer, Cause};
+use vltava_protocol::advice::Command;
 use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
 
 /// A partition that lacks replicas in sync.
@@ -87,7 +88,7 @@ fn cause(facts: &Facts, missing: &Missing) -> Cause {
                 Some(leader) => format!("{place}: the leader is broker {leader}"),
                 None => format!("{place}: there is no leader to replicate from"),
             })
-            .next(format!("vltava why leader {place}"));
+            .next(Command::new("vltava why leader").operand(place));
     };
 
     let mut evidence = format!("{place}: it lacks {lag} records, {earlier_lag} a moment ago");

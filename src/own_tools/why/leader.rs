@@ -6,6 +6,7 @@
 use super::problem::offline_cause;
 use vltava_metadata::leader_racks::Rank;
 use vltava_operations::why::{Answer, Cause};
+use vltava_protocol::advice::Command;
 use vltava_protocol::log_ends::{Holding, LogEnd};
 use vltava_protocol::problems::{Code, Problem};
 use vltava_protocol::types::{NodeId, Offset, TopicPartition};
@@ -67,7 +68,7 @@ pub(crate) fn explain(facts: &Facts) -> Answer {
         }
         Replica { is_complete: false, .. } => {
             Cause::new(format!("the preferred leader, broker {id}, is not in sync"))
-                .next(format!("vltava why isr {place}"))
+                .next(Command::new("vltava why isr").operand(place))
         }
         Replica { is_offline: true, .. } => offline_cause(id, place, &facts.problems),
         _ => {
@@ -207,11 +208,12 @@ fn with_unclean_election(cause: Cause, facts: &Facts) -> Cause {
             "not all brokers report their logs, so an election may take broker {id}, the first in the list, and give up the records {lost}: stop the brokers with shorter logs first"
         )
     };
-    cause.seen(price).next(format!(
-        "only if that data is lost for good, give up the newest records: vltava leader-election \
-         --election-type unclean --topic {} --partition {}",
-        facts.place.topic, facts.place.partition
-    ))
+    let election = Command::new("vltava leader-election --election-type unclean")
+        .option("--topic", &facts.place.topic)
+        .option("--partition", facts.place.partition);
+    cause
+        .seen(price)
+        .next(format!("only if that data is lost for good, give up the newest records: {election}"))
 }
 
 /// Describes the state and the log of each replica, in one line.

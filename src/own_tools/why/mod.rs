@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::command::{self, FAILED, Failure};
 use vltava_client::Cluster;
 use vltava_operations::why::Answer;
+use vltava_protocol::advice::Command;
 use vltava_security::vocabulary::WILDCARD;
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::cluster::WHY as TOOL;
@@ -56,11 +57,12 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 
 /// Adds the connection options to the commands in the next steps, so that they can be pasted.
 fn with_server(mut answer: Answer, parsed: &Parsed) -> Answer {
-    let mut options =
-        format!("--bootstrap-server {}", parsed.value("bootstrap-server").unwrap_or_default());
+    let brokers = parsed.value("bootstrap-server").unwrap_or_default();
+    let mut options = Command::new("").option("--bootstrap-server", brokers);
     if let Some(file) = parsed.value("command-config") {
-        options.push_str(&format!(" --command-config {file}"));
+        options = options.option("--command-config", file);
     }
+    let options = options.to_string();
     for step in answer.causes.iter_mut().flat_map(|cause| &mut cause.next) {
         *step = completed(step, &options);
     }

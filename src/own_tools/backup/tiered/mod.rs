@@ -4,7 +4,7 @@
 //! and their empty partitions are then filled on the disk of a stopped broker.
 //!
 //! `survey` reads the metadata of the remote segments, `plan` chooses among them, `fill` writes a log, and `proof`
-//! checks it.
+//! checks it. `schemas` asks whether the cluster's registry fits the topics.
 //!
 //! Invariants:
 //! * The bucket is never changed, nor is a partition that has ever had a record.
@@ -14,6 +14,7 @@
 mod fill;
 mod plan;
 mod proof;
+mod schemas;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -47,7 +48,7 @@ use vltava_protocol::types::{PartitionId, TopicId, TopicPartition};
 use vltava_tools::argparse::Parsed;
 use vltava_tools::help::commands::copies::RESTORE_TIERED as PROGRAM;
 use vltava_tools::tool::{self, IncludeList};
-use vltava_tools::{complain, say, time};
+use vltava_tools::{complain, time};
 
 /// The largest partition count that is accepted: a folder name in the bucket could claim any number.
 const PARTITIONS_MAX: PartitionId = 100_000;
@@ -69,7 +70,7 @@ fn failed(error: Error) -> Failure {
 }
 
 fn tell(line: String) {
-    say(&format!("{line}\n"));
+    vltava_tools::say_line(&line);
 }
 
 /// Whether a command line of `vltava restore` asks for a restore from tiered storage.
@@ -109,6 +110,10 @@ pub(super) fn run(args: &[String]) -> i32 {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
             let tags = masked_tags(&mut cluster, &chosen, parsed.value("masked-tags")).await?;
             let mask = mask_settings(tags, parsed.value("masked-except"))?;
+            if !parsed.has("trust-schemas") {
+                schemas::check(&mut cluster, &Vec::from_iter(chosen.keys().map(String::as_str)))
+                    .await?;
+            }
             create_topics(&mut cluster, &chosen, named_key, mask).await?;
         } else {
             is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::judge::time::Estimate;
 use crate::command::{counted, list};
+use vltava_protocol::text::OnOneLine;
 
 /// The most names in one finding.
 const NAMED_MAX: usize = 5;
@@ -136,6 +137,7 @@ impl Report {
         let mut text = format!("{}\n\n", self.subject);
         for level in Level::ALL {
             for Finding { place, cause, next, .. } in self.findings.with_level(level) {
+                let place = OnOneLine(place);
                 text.push_str(&format!("{}: {place}: {cause}\n  next: {next}\n", level.name()));
             }
             if self.findings.with_level(level).next().is_some() {

@@ -57,7 +57,7 @@ impl Written {
     pub(crate) fn read(path: &Path, overrides: &[String]) -> Result<Self, Failure> {
         let unread =
             |why: &str| Failure::misread(format!("{} cannot be read: {why}", path.display()));
-        let bytes = user_file::read(path).map_err(|thrown| {
+        let bytes = user_file::read_settings(path).map_err(|thrown| {
             if path.exists() { unread(&thrown.message) } else { unread("there is no such file") }
         })?;
         // Errors are ignored here: the configuration loader reports a mistake in the file.

@@ -13,6 +13,7 @@ use super::super::look::user::User;
 use super::super::report::{Findings, Level, list_some};
 use crate::command::{counted, list};
 use vltava_config::Config;
+use vltava_protocol::advice::Command;
 
 /// The number of open files that leaves room for a few thousand connections and logs.
 const FILES_ENOUGH: u64 = 10_000;
@@ -131,10 +132,8 @@ fn check_rights(machine: &Host, user: &User, findings: &mut Findings) {
         let named = list_some(files.iter().map(|file| file.display()));
         let cause =
             format!("the user {name} may not write {}: {named}", counted(files.len(), "file"));
-        let next = format!(
-            "`chown -R {name} {}` once the old node has stopped, {other_way}",
-            dir.display()
-        );
+        let chown = Command::new("chown -R").operand(name).operand(dir.display());
+        let next = format!("`{chown}` once the old node has stopped, {other_way}");
         findings.obstacle("rights", dir.display(), cause, next);
     }
 }
