@@ -5,7 +5,8 @@
 //! * `access/logins.rs`: HTTP logins.
 //! * `console/sessions.rs`: the console's sessions; `console/sign_on.rs`: its single sign-on; `console/messages.rs`:
 //!   its search of records; `console/sending.rs` writes them; `console/sampler.rs` feeds its plots;
-//!   `console/routes.rs`: its calls; `console/pages/`: its JavaScript.
+//!   `console/pulse.rs` finds the nodes that do not answer; `console/routes.rs`: its calls;
+//!   `console/pages/`: its JavaScript.
 //! * `gateway.rs`: the registry's listener.
 //! * `rest/`: the REST proxy; `rest/producer.rs`: its writes; `rest/instance_actor.rs`: its consumers.
 

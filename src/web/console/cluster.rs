@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
+use super::lacks::Lacks;
 use super::service::Node;
 use vltava_client::admin::{log_dirs, quorum};
 use vltava_client::{Cluster, healer, problems};
@@ -15,7 +16,11 @@ use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsResult;
 use vltava_security::vocabulary::Operation;
 
 /// Describes the cluster: its id, its controller, its brokers and the quorum of controllers.
-pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
+pub(super) async fn describe(
+    cluster: &mut Cluster,
+    node: &Node,
+    lacks: &Lacks,
+) -> Result<Value, Fault> {
     let of_controllers = false;
     let with_fenced = true;
     let described = cluster.describe(of_controllers, with_fenced).await?;
@@ -33,15 +38,18 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
                 "port": listener_endpoint.map_or(broker.port, |endpoint| endpoint.port.into()),
                 "rack": broker.rack,
                 "fenced": broker.is_fenced,
+                "silent": lacks.seen.silent.contains(&broker.broker_id),
             })
         })
         .collect();
 
     // Tolerate an error: not every user may describe the quorum, and the broker list is useful without it.
     // `json(2)` prints the DescribeQuorum response with the fields of its version 2.
-    let quorum = quorum::describe(cluster)
-        .await
-        .map_or_else(|error| Fault::from(error).to_json(), |quorum| quorum.json(2));
+    let asking = async {
+        lacks.require_controller()?;
+        Ok::<_, Fault>(quorum::describe(cluster).await?.json(2))
+    };
+    let quorum = asking.await.unwrap_or_else(|fault| fault.to_json());
     Ok(json!({
         "id": described.cluster_id,
         "controller": described.controller_id,
@@ -52,8 +60,9 @@ pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value
 }
 
 /// Lists each broker's log directories, and the bytes of each topic summed over all its replicas.
-/// Fails only if some broker refused and no broker reported a topic.
-pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
+/// Fails only if no broker answers.
+pub(super) async fn disks(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
+    lacks.add_fenced("disks");
     let mut topics: BTreeMap<String, i64> = BTreeMap::new();
     let mut brokers = Vec::new();
     let mut refusal = None;
@@ -70,14 +79,14 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
                 brokers.push(json!({"id": id, "dirs": dirs}));
             }
             Err(fault) => {
-                brokers.push(json!({"id": id, "error": fault.message}));
+                lacks.add(format!("The disks of broker {id} are missing: {}", fault.message));
                 refusal = Some(fault);
             }
         }
     }
 
     match refusal {
-        Some(fault) if topics.is_empty() => Err(fault),
+        Some(fault) if brokers.is_empty() => Err(fault),
         _ => Ok(json!({"brokers": brokers, "topics": topics})),
     }
 }
@@ -85,10 +94,9 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
 /// The problems that the brokers report.
 pub(super) async fn problems(cluster: &mut Cluster) -> Result<Value, Fault> {
     let problems = problems::broker_problems(cluster, Vec::new()).await?;
-    Ok(problems
-        .iter()
-        .map(|problem| json!({"broker": problem.node, "text": problem.text}))
-        .collect())
+    let troubles =
+        problems.iter().map(|problem| json!({"broker": problem.node, "text": problem.text}));
+    Ok(json!({"troubles": Value::from_iter(troubles)}))
 }
 
 /// The report of `vltava cluster status --json`.
@@ -97,7 +105,8 @@ pub(super) async fn health(cluster: &mut Cluster) -> Result<Value, Fault> {
 }
 
 /// The decisions of the healer, with their reasons.
-pub(super) async fn healer(cluster: &mut Cluster) -> Result<Value, Fault> {
+pub(super) async fn healer(cluster: &mut Cluster, lacks: &Lacks) -> Result<Value, Fault> {
+    lacks.require_controller()?;
     let lines: Vec<_> = healer::ask(cluster)
         .await?
         .iter()

@@ -6,8 +6,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::topics::find_same_topic;
 use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, Scope};
+use vltava_protocol::amounts::Unit;
 use vltava_protocol::wire::codec::Wire;
 
 /// The kind of resource that settings belong to, with its resource type in the protocol.
@@ -34,6 +36,41 @@ pub(super) struct Changes {
     name: String,
     /// The new values by name; none removes a setting.
     configs: BTreeMap<String, Option<String>>,
+    /// The values that the user has seen; none for a setting that had none.
+    #[serde(default)]
+    seen: BTreeMap<String, Option<String>>,
+    /// The id of the topic that the user has seen.
+    id: Option<String>,
+}
+
+/// The values of settings or quotas as a user has typed them, by their names.
+#[derive(Deserialize)]
+pub(super) struct Typed {
+    texts: BTreeMap<String, String>,
+}
+
+/// Turns amounts with units, such as `7d`, into plain numbers, as the tools do.
+pub(super) fn amounts(asked: Typed) -> Result<Value, Fault> {
+    let mut values = BTreeMap::new();
+    for (name, text) in asked.texts {
+        let value = plain_number(&name, text)?;
+        values.insert(name, value);
+    }
+    Ok(json!({"values": values}))
+}
+
+fn plain_number(name: &str, text: String) -> Result<String, Fault> {
+    let Some(unit) = Unit::of_setting(name) else { return Ok(text) };
+    let value = unit.convert(text.trim().to_owned());
+    if value.is_empty() || value.parse::<f64>().is_ok_and(f64::is_finite) {
+        return Ok(value);
+    }
+
+    let example = match unit {
+        Unit::Millis | Unit::Seconds => "a time such as 30s, 12h or 7d",
+        Unit::Bytes => "a size such as 500MB or 10GiB",
+    };
+    Err(Fault::wrong(format!("{text:?} is not {example}, which {name} needs.")))
 }
 
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Owner) -> Result<Value, Fault> {
@@ -42,8 +79,38 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Owner) -> Result<Val
     Ok(json!({"configs": Value::from_iter(described.iter().map(|setting| setting.json(4)))}))
 }
 
+/// Changes settings, unless they or their topic are no longer those that the user has seen.
 pub(super) async fn alter(cluster: &mut Cluster, asked: Changes) -> Result<Value, Fault> {
+    if asked.id.is_some() {
+        find_same_topic(cluster, &asked.name, asked.id.as_deref()).await?;
+    }
+    if !asked.seen.is_empty() {
+        let keys = Vec::from_iter(asked.seen.keys().map(String::as_str));
+        let present = settings::values(cluster, asked.r#type as i8, &asked.name, &keys).await?;
+        for (key, seen) in &asked.seen {
+            let value = present.get(key).and_then(Option::as_deref);
+            if value != seen.as_deref() {
+                let value = value.unwrap_or("no value");
+                return Err(Fault::changed(format!("{key} was changed meanwhile, to {value}.")));
+            }
+        }
+    }
+
     settings::alter(cluster, settings::change(asked.r#type as i8, asked.name, asked.configs))
         .await?;
     Ok(json!({}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_amount_may_have_a_unit_and_a_mistake_gets_an_example() {
+        let read = |name, text: &str| plain_number(name, text.to_owned()).map_err(|it| it.message);
+        assert_eq!(read("retention.ms", "1d").as_deref(), Ok("86400000"));
+        assert_eq!(read("retention.ms", "-1").as_deref(), Ok("-1"));
+        assert_eq!(read("cleanup.policy", "1d").as_deref(), Ok("1d"));
+        assert!(read("segment.bytes", "1d").is_err_and(|why| why.contains("a size such as")));
+    }
 }

@@ -6,74 +6,29 @@ use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::groups::topic_name;
+use super::lacks::Lacks;
 use super::lag::{Lag, is_behind};
+use super::progress::{self, AllProgress, Offsets, Progress};
 use super::topics::offsets;
 use vltava_client::Cluster;
-use vltava_client::admin::groups::listed;
-use vltava_client::offsets::{EARLIEST, LATEST, in_group};
+use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::types::{Offset, PartitionId, TopicPartition};
-use vltava_protocol::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 
-/// The first version of OffsetFetch with several groups in a request, and the last that names topics.
-const VERSIONS: (i16, i16) = (8, 9);
-/// How many groups are asked for in one request.
-const GROUPS_AT_ONCE: usize = 200;
-
-pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
 /// Every partition, with its end offset if that is known.
 type Ends = BTreeMap<TopicPartition, Option<Offset>>;
-/// The offsets of the next records that each group reads.
-type Committed = BTreeMap<String, Offsets>;
 
 /// Sums over partitions. A sum is unknown if a part is: otherwise a plot would fall while a partition is offline.
 pub(super) struct Counters {
     /// The records that were ever written to each topic.
     pub(super) topics: BTreeMap<String, Option<Offset>>,
-    /// The lag of each group, in each topic where it has committed.
+    /// The lag of each group, in each topic that it reads.
     pub(super) groups: BTreeMap<String, BTreeMap<String, Option<Lag>>>,
 }
 
-/// The committed offsets of all groups that the user may see.
-pub(super) async fn committed(cluster: &mut Cluster) -> Result<Committed, Fault> {
-    let mut by_group = BTreeMap::new();
-    for (coordinator, groups) in listed(cluster).await? {
-        let node = cluster.node(coordinator).await?;
-        // These versions of OffsetFetch take several groups at once, and name topics by their
-        // names.
-        let (version_min, version_max) = VERSIONS;
-        let version = node.version_up_to::<OffsetFetchRequest>(version_max)?;
-        if version < version_min {
-            return Err(Fault::unknown("The brokers are too old to report the lag of all groups."));
-        }
-
-        for chunk in groups.chunks(GROUPS_AT_ONCE) {
-            // `topics: None` asks for the offsets in all topics.
-            let groups = chunk
-                .iter()
-                .map(|group| OffsetFetchRequestGroup {
-                    group_id: group.group_id.clone(),
-                    topics: None,
-                    ..Default::default()
-                })
-                .collect();
-            let request = OffsetFetchRequest { groups, ..Default::default() };
-            for group in node.send(&request, version).await?.groups {
-                // Leave out the partitions with an error, and those without a committed offset.
-                let offsets = in_group(&group)
-                    .filter_map(|(partition, commit)| Some((partition, commit.ok()?.offset)))
-                    .filter(|(_, offset)| *offset >= 0)
-                    .collect_map();
-                by_group.insert(group.group_id, offsets);
-            }
-        }
-    }
-    Ok(by_group)
-}
-
 /// Returns the current counters of the topics and groups that the user may see.
-pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
-    let committed = committed(cluster).await?;
+pub(super) async fn count(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
+    let groups = progress::of_all(cluster, lacks).await?;
     let topics = cluster.metadata(None, false).await?.topics;
     let places = topics.iter().flat_map(|topic| {
         let name = topic_name(topic);
@@ -83,55 +38,51 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
             .map(move |partition| TopicPartition::new(name, partition.partition_index))
     });
     let mut ends: Ends = places.map(|place| (place, None)).collect_map();
-    let end_offsets = offsets(cluster, ends.keys().cloned(), LATEST).await?;
+    let end_offsets = offsets(cluster, ends.keys().cloned(), LATEST, lacks).await;
     for (place, end) in end_offsets {
         ends.insert(place, Some(end));
     }
 
-    let behind = behind(&ends, &committed).into_iter().cloned();
-    let starts = offsets(cluster, behind, EARLIEST).await?;
-    Ok(Counters::new(&ends, &starts, &committed).to_json())
+    let behind = behind(&ends, &groups).into_iter().cloned();
+    let starts = offsets(cluster, behind, EARLIEST, lacks).await;
+    Ok(Counters::new(&ends, &starts, &groups).to_json())
 }
 
-/// Returns each partition of the topics in which a group has committed, with the partition's end
-/// offset and the group's committed offset.
-fn positions<'a>(
-    ends: &'a Ends,
-    committed: &'a Offsets,
-) -> impl Iterator<Item = (&'a TopicPartition, Option<Offset>, Option<Offset>)> {
-    let topics: BTreeSet<&str> = committed.keys().map(|place| &*place.topic).collect();
-    topics
-        .into_iter()
-        .flat_map(|topic| {
-            ends.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, PartitionId::MAX))
-        })
-        .map(|(place, end)| (place, *end, committed.get(place).copied()))
+/// Returns each partition of the topics that a group reads, with the partition's end offset.
+fn partitions<'a>(ends: &'a Ends, group: &Progress) -> Vec<(&'a TopicPartition, Option<Offset>)> {
+    let all = group.topics.iter().flat_map(|topic| {
+        ends.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, PartitionId::MAX))
+    });
+    all.map(|(place, end)| (place, *end)).collect()
 }
 
 /// Returns the partitions in which some group is behind. Only their start offsets matter for the
 /// lags, and no others are asked for, because that request opens a partition's log.
-pub(super) fn behind<'a>(ends: &'a Ends, committed: &'a Committed) -> BTreeSet<&'a TopicPartition> {
-    committed
-        .values()
-        .flat_map(|committed| positions(ends, committed))
-        .filter(|(_, end, offset)| end.is_some_and(|end| is_behind(*offset, end)))
-        .map(|(place, ..)| place)
-        .collect()
+pub(super) fn behind<'a>(ends: &'a Ends, groups: &AllProgress) -> BTreeSet<&'a TopicPartition> {
+    let mut found = BTreeSet::new();
+    for group in groups.values() {
+        for (place, end) in partitions(ends, group) {
+            if end.is_some_and(|end| is_behind(group.offsets.get(place).copied(), end)) {
+                found.insert(place);
+            }
+        }
+    }
+    found
 }
 
 impl Counters {
     /// Sums the end offsets by topic, and the lags by group and topic.
-    pub(super) fn new(ends: &Ends, starts: &Offsets, committed: &Committed) -> Self {
+    pub(super) fn new(ends: &Ends, starts: &Offsets, groups: &AllProgress) -> Self {
         let mut topics = BTreeMap::new();
         for (place, end) in ends {
             let sum: &mut Option<Offset> = topics.entry(place.topic.clone()).or_insert(Some(0));
             *sum = sum.zip(*end).map(|(sum, end)| sum.saturating_add(end));
         }
 
-        let groups = committed.iter().map(|(group, committed)| {
+        let groups = groups.iter().map(|(group, progress)| {
             let mut lags = BTreeMap::new();
-            for (place, end, offset) in positions(ends, committed) {
-                let lag = Lag::from_offsets(offset, starts.get(place).copied(), end);
+            for (place, end) in partitions(ends, progress) {
+                let lag = progress.lag(place, starts.get(place).copied(), end);
                 let sum = lags.entry(place.topic.clone()).or_insert(Some(Lag::default()));
                 *sum = sum.zip(lag).map(|(sum, lag)| sum.plus(lag));
             }
@@ -164,9 +115,16 @@ mod tests {
     use super::*;
 
     /// The counters of partitions that start at 0.
-    fn summed(ends: &Ends, committed: &Committed) -> Value {
-        let starts = behind(ends, committed).into_iter().map(|place| (place.clone(), 0)).collect();
-        Counters::new(ends, &starts, committed).to_json()
+    fn summed(ends: &Ends, committed: &BTreeMap<String, Offsets>) -> Value {
+        let progress = |offsets: &Offsets| Progress {
+            offsets: offsets.clone(),
+            topics: offsets.keys().map(|place| place.topic.clone()).collect(),
+            ..Progress::default()
+        };
+        let groups: AllProgress =
+            committed.iter().map(|(name, offsets)| (name.clone(), progress(offsets))).collect();
+        let starts = behind(ends, &groups).into_iter().map(|place| (place.clone(), 0)).collect();
+        Counters::new(ends, &starts, &groups).to_json()
     }
 
     #[test]

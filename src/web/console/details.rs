@@ -6,11 +6,12 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::fault::Fault;
-use super::groups::topic_name;
+use super::groups::{listed, topic_name};
+use super::lacks::Lacks;
 use super::topics::offsets;
 use crate::members;
 use vltava_client::Cluster;
-use vltava_client::admin::{groups, settings};
+use vltava_client::admin::settings;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_protocol::types::{Offset, TopicPartition};
 use vltava_protocol::undo::WINDOW;
@@ -34,7 +35,11 @@ impl Rows {
 
 /// Returns, for each topic that the page shows, its main settings and its number of offsets from
 /// the start to the end of its partitions. The number is null while one of these does not answer.
-pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
+pub(super) async fn topic_details(
+    cluster: &mut Cluster,
+    rows: &Rows,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
     let topics = cluster.metadata(Some(rows.limited_names()), false).await?.topics;
     let places = Vec::from_iter(topics.iter().flat_map(|topic| {
         topic
@@ -42,8 +47,8 @@ pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<
             .iter()
             .map(|partition| TopicPartition::new(topic_name(topic), partition.partition_index))
     }));
-    let begins = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
-    let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
+    let begins = offsets(cluster, places.iter().cloned(), EARLIEST, lacks).await;
+    let ends = offsets(cluster, places.iter().cloned(), LATEST, lacks).await;
 
     // Add up each topic's partitions. One unknown partition makes the sum unknown.
     let mut counts = BTreeMap::<&str, Option<Offset>>::new();
@@ -57,20 +62,24 @@ pub(super) async fn topic_details(cluster: &mut Cluster, rows: &Rows) -> Result<
     let details = counts.into_iter().map(|(name, count)| {
         (name.to_owned(), json!({"records": count, "settings": settings.get(name)}))
     });
-    Ok(Map::from_iter(details).into())
+    Ok(json!({"rows": Map::from_iter(details)}))
 }
 
 /// The number of members of each consumer group.
-pub(super) async fn group_details(cluster: &mut Cluster, rows: &Rows) -> Result<Value, Fault> {
+pub(super) async fn group_details(
+    cluster: &mut Cluster,
+    rows: &Rows,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
     let mut details = Map::new();
-    for group in groups::listed(cluster).await?.into_values().flatten() {
+    for group in listed(cluster, lacks).await?.into_values().flatten() {
         if rows.limited_names().contains(&group.group_id) {
             let described = members::describe(cluster, &group, false).await.ok();
             let member_count = described.map(|described| described.members.len());
             details.insert(group.group_id, json!({"members": member_count}));
         }
     }
-    Ok(details.into())
+    Ok(json!({"rows": details}))
 }
 
 /// The time for which a deletion can be undone; null if the user may not read the brokers' settings.

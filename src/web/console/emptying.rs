@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use super::topics::{CHANGE_MS, find_topic};
+use super::topics::{CHANGE_MS, find_same_topic};
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::delete_records_request;
 use vltava_protocol::collect::CollectMap;
@@ -26,10 +26,9 @@ pub(super) struct Asked {
 /// has one for each partition. Deletes nothing if the topic has changed since the confirmation, or
 /// if a partition has no leader.
 pub(super) async fn empty(cluster: &mut Cluster, asked: &Asked) -> Result<Value, Fault> {
-    let topic = find_topic(cluster, &asked.topic).await?;
-    // The id tells a topic from one that was deleted and created again under the same name.
-    if topic.topic_id.to_string() != asked.id || topic.partitions.len() != asked.ends.len() {
-        return Err(Fault::wrong("The topic has changed meanwhile. Nothing is deleted."));
+    let topic = find_same_topic(cluster, &asked.topic, Some(&asked.id)).await?;
+    if topic.partitions.len() != asked.ends.len() {
+        return Err(Fault::changed("The topic has got more partitions meanwhile."));
     }
     // To a broker, −1 means the high watermark at that moment, which would also delete records that
     // came after the confirmation.

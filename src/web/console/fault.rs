@@ -17,6 +17,8 @@ pub(super) struct Fault {
 impl Fault {
     /// The code of a call without a valid session.
     pub(super) const LOGIN: &'static str = "LOGIN";
+    /// The code of a change that may or may not have been made.
+    pub(super) const UNCERTAIN: &'static str = "UNCERTAIN";
 
     /// An error for an invalid call.
     pub(super) fn wrong(message: impl Into<String>) -> Self {
@@ -58,6 +60,42 @@ impl Fault {
     /// An error for a call that exceeds a limit.
     pub(super) fn too_large(message: impl Into<String>) -> Self {
         Self { status: 413, ..Self::wrong(message) }
+    }
+
+    /// An error for a call that has not ended within its time limit.
+    pub(super) fn late() -> Self {
+        let message = "The brokers have not answered in time.".to_owned();
+        Self { status: 504, code: "TIMEOUT", message }
+    }
+
+    /// The refusal of a change, because the state that its user has seen is no longer there.
+    pub(super) fn changed(what: impl Into<String>) -> Self {
+        Self { status: 409, code: "CHANGED", message: what.into() }
+            .followed_by("Nothing is changed.")
+    }
+
+    /// Adds a sentence to the message.
+    pub(super) fn followed_by(mut self, sentence: &str) -> Self {
+        let stop = if self.message.ends_with('.') { "" } else { "." };
+        self.message = format!("{}{stop} {sentence}", self.message);
+        self
+    }
+
+    /// This error as the outcome of a change. A request whose answer is missing may have had its effect.
+    pub(super) fn of_change(self) -> Self {
+        let unanswered = [
+            "TIMEOUT",
+            "UNREACHABLE",
+            ErrorCode::RequestTimedOut.name(),
+            ErrorCode::NotEnoughReplicasAfterAppend.name(),
+            ErrorCode::NetworkException.name(),
+        ];
+        if !unanswered.contains(&self.code) {
+            return self;
+        }
+        let advice =
+            "The change may have been made. Close this dialog, and check before you repeat it.";
+        Self { code: Self::UNCERTAIN, ..self }.followed_by(advice)
     }
 
     pub(super) fn to_json(&self) -> Value {

@@ -38,7 +38,10 @@ static FILES: &[File] = files! {
     "/coloured.js", SCRIPT, "coloured.js";
     "/typed.js", SCRIPT, "typed.js";
     "/table.js", SCRIPT, "table.js";
-    "/details.js", SCRIPT, "details.js";
+    "/live.js", SCRIPT, "live.js";
+    "/feed.js", SCRIPT, "feed.js";
+    "/patch.js", SCRIPT, "patch.js";
+    "/pulse.js", SCRIPT, "pulse.js";
     "/dialog.js", SCRIPT, "dialog.js";
     "/chart.js", SCRIPT, "chart.js";
     "/samples.js", SCRIPT, "samples.js";

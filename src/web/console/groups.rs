@@ -1,21 +1,22 @@
 //! Groups: the list, the members and offsets of one, and its deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::lag::Lag;
+use super::lacks::Lacks;
+use super::progress::{self, is_share};
 use super::topics::offsets;
 use crate::members;
 use vltava_client::Cluster;
-use vltava_client::admin::groups::{self, Group, Member, listed};
-use vltava_client::admin::topics;
-use vltava_client::offsets::{EARLIEST, LATEST, committed};
+use vltava_client::admin::groups::{self, Group, Member};
+use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_operations::why;
-use vltava_protocol::types::TopicPartition;
+use vltava_protocol::types::{NodeId, TopicPartition};
+use vltava_protocol::wire::messages::list_groups::ListedGroup;
 use vltava_protocol::wire::messages::metadata::MetadataResponseTopic;
 
 #[derive(Deserialize)]
@@ -28,9 +29,30 @@ pub(super) fn topic_name(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_deref().unwrap_or_default()
 }
 
-pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
+/// Lists the groups of each coordinator that answers.
+pub(super) async fn listed(
+    cluster: &mut Cluster,
+    lacks: &mut Lacks,
+) -> Result<BTreeMap<NodeId, Vec<ListedGroup>>, Fault> {
+    lacks.add_offline_groups();
+    let mut by_coordinator = BTreeMap::new();
+    for id in cluster.node_ids().await? {
+        match members::listed_by(cluster, id).await {
+            Ok(groups) => {
+                by_coordinator.insert(id, groups);
+            }
+            Err(error) => {
+                let why = crate::message_of(&error);
+                lacks.add(format!("The groups of broker {id} are missing: {why}"));
+            }
+        }
+    }
+    Ok(by_coordinator)
+}
+
+pub(super) async fn list(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
     let mut groups = Vec::new();
-    for (coordinator, listed) in listed(cluster).await? {
+    for (coordinator, listed) in listed(cluster, lacks).await? {
         groups.extend(listed.into_iter().map(|group| {
             json!({
                 "group": group.group_id,
@@ -46,29 +68,36 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 
 /// Describes a group: its members, and its committed offset, lag and owner in each partition of
 /// the topics that it has committed in or is assigned.
-pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
+pub(super) async fn describe(
+    cluster: &mut Cluster,
+    asked: &Named,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
     let group = &*asked.group;
-    let (coordinator, listed) = members::find(cluster, group).await?;
+    let found = members::find(cluster, group).await;
+    let (coordinator, listed) = found.inspect_err(|_| lacks.add_offline_groups())?;
     let with_partitions = true;
     let Group { state, assignor, members, .. } =
         members::describe(cluster, &listed, with_partitions).await?;
-    let committed = committed(cluster, group, None).await?;
+    let progress = progress::of_group(cluster, group, is_share(&listed)).await?;
 
     let assigned = members.iter().flat_map(Member::partitions);
-    let mut places: BTreeSet<_> = committed.keys().cloned().chain(assigned).collect();
+    let mut places: BTreeSet<_> = progress.offsets.keys().cloned().chain(assigned).collect();
     // The other partitions of these topics count too: a member may have ended before its first commit there.
-    for topic in topics::refresh(cluster, &places).await? {
+    let mut names = progress.topics.clone();
+    names.extend(places.iter().map(|place| place.topic.clone()));
+    for topic in cluster.metadata(Some(&Vec::from_iter(names)), false).await?.topics {
         for partition in &topic.partitions {
             places.insert(TopicPartition::new(topic_name(&topic), partition.partition_index));
         }
     }
 
-    let starts = offsets(cluster, places.iter().cloned(), EARLIEST).await?;
-    let ends = offsets(cluster, places.iter().cloned(), LATEST).await?;
+    let starts = offsets(cluster, places.iter().cloned(), EARLIEST, lacks).await;
+    let ends = offsets(cluster, places.iter().cloned(), LATEST, lacks).await;
     let rows = places.iter().map(|place| {
-        let offset = committed.get(place).map(|commit| commit.offset);
+        let offset = progress.offsets.get(place);
         let end = ends.get(place).copied();
-        let lag = Lag::from_offsets(offset, starts.get(place).copied(), end);
+        let lag = progress.lag(place, starts.get(place).copied(), end);
         let owner = members.iter().find(|member| member.owns(place));
         json!({
             "topic": place.topic,

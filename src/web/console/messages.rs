@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::decoded_search::{DecodedSearch, Wanted};
 use super::fault::Fault;
-use super::field_search::FieldSearch;
+use super::lacks::Lacks;
 use super::records::{Filter, Within, render_record, render_with_framing};
 use super::schemas::decode;
 use super::stretch::{Direction, Show, Stretch, read};
@@ -48,6 +49,8 @@ enum Origin {
     /// Continues before or after the `edges` of an earlier response.
     Before,
     After,
+    /// Reads the newest records, but none before the `edges` of an earlier response.
+    Live,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +67,7 @@ pub(super) struct Search {
     find: String,
     #[serde(default)]
     within: Within,
-    /// The path of the field that must have the value `find`; empty for a search in the bytes.
+    /// The path of the field that must have the value `find`; empty for a search for a text.
     #[serde(default)]
     field: String,
     /// Whether the value of `field` may differ from `find` in case.
@@ -73,13 +76,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Returns the search for a field, or `None` if this is a search in the raw bytes.
-    fn by_field<'a>(
-        &'a self,
-        schemas: Option<&'a Schemas>,
-    ) -> Result<Option<FieldSearch<'a>>, Fault> {
+    /// What the search looks for; none if it lists all records.
+    fn wanted(&self) -> Result<Option<Wanted>, Fault> {
+        if self.field.trim().is_empty() {
+            let filter = Filter::new(&self.find, self.within)?;
+            return Ok(filter.is_set().then_some(Wanted::Text(filter)));
+        }
+
         let part = match self.within {
-            _ if self.field.trim().is_empty() => return Ok(None),
             Within::Any | Within::Value => Part::Value,
             Within::Key => Part::Key,
             Within::Headers => return Err(Fault::wrong("Only keys and values have fields.")),
@@ -87,7 +91,7 @@ impl Search {
         let value = (!self.find.is_empty()).then_some(self.find.as_str());
         let case = if self.ignores_case { Case::Ignored } else { Case::Exact };
         let field = Field::new(self.field.trim(), value, case).map_err(Fault::too_large)?;
-        Ok(Some(FieldSearch::new(field, &self.topic, part, schemas)))
+        Ok(Some(Wanted::Field(field, part)))
     }
 }
 
@@ -95,8 +99,12 @@ impl Search {
 type Bounds = BTreeMap<PartitionId, (Offset, Offset)>;
 
 /// Returns the first offset and the end offset of each partition to search. Partitions that do not
-/// answer are left out.
-async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, Fault> {
+/// answer go to `lacks`.
+async fn fetch_bounds(
+    cluster: &mut Cluster,
+    asked: &Search,
+    lacks: &mut Lacks,
+) -> Result<Bounds, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
     let chosen: Vec<_> = topic
         .partitions
@@ -109,12 +117,16 @@ async fn fetch_bounds(cluster: &mut Cluster, asked: &Search) -> Result<Bounds, F
     }
 
     let places = || chosen.iter().map(|partition| TopicPartition::new(&asked.topic, *partition));
-    let begins = offsets(cluster, places(), EARLIEST).await?;
-    let ends = offsets(cluster, places(), LATEST).await?;
+    let begins = offsets(cluster, places(), EARLIEST, lacks).await;
+    let ends = offsets(cluster, places(), LATEST, lacks).await;
     let mut bounds = Bounds::new();
     for place in places() {
         if let (Some(begin), Some(end)) = (begins.get(&place), ends.get(&place)) {
-            bounds.insert(place.partition, (*begin, *end));
+            let begin = match (asked.from, asked.edges.get(&place.partition)) {
+                (Origin::Live, Some(shown)) if shown <= end => *begin.max(shown),
+                _ => *begin,
+            };
+            bounds.insert(place.partition, (begin, *end));
         }
     }
     if bounds.is_empty() {
@@ -130,12 +142,13 @@ async fn starting_point(
     cluster: &mut Cluster,
     asked: &Search,
     bounds: &Bounds,
-) -> Result<(Direction, BTreeMap<PartitionId, Offset>), Fault> {
+    lacks: &mut Lacks,
+) -> (Direction, BTreeMap<PartitionId, Offset>) {
     let offsets_at_time = match asked.from {
         Origin::Time => {
             let places =
                 bounds.keys().map(|partition| TopicPartition::new(&asked.topic, *partition));
-            offsets(cluster, places, asked.at).await?
+            offsets(cluster, places, asked.at, lacks).await
         }
         _ => BTreeMap::new(),
     };
@@ -146,50 +159,51 @@ async fn starting_point(
             Origin::Oldest => begin,
             Origin::Offset => asked.at,
             Origin::Time => {
+                let place = TopicPartition::new(&asked.topic, partition);
+                let Some(&since) = offsets_at_time.get(&place) else { continue };
                 // The offset is −1 if there is no record since that time.
-                let since = offsets_at_time.get(&TopicPartition::new(&asked.topic, partition));
-                since.copied().filter(|offset| *offset >= 0).unwrap_or(end)
+                if since >= 0 { since } else { end }
             }
-            Origin::Newest => end,
-            // The page continues an earlier search from the offsets at which that stopped.
-            Origin::Before | Origin::After => asked.edges.get(&partition).copied().unwrap_or(end),
+            Origin::Newest | Origin::Live => end,
+            // The page continues an earlier search from the offsets at which that stopped. A
+            // partition that was missing then is read whole.
+            Origin::Before => asked.edges.get(&partition).copied().unwrap_or(end),
+            Origin::After => asked.edges.get(&partition).copied().unwrap_or(begin),
         };
         edges.insert(partition, wanted.clamp(begin, end.max(begin)));
     }
 
     let direction = match asked.from {
-        Origin::Newest | Origin::Before => Direction::Back,
+        Origin::Newest | Origin::Before | Origin::Live => Direction::Back,
         _ => Direction::Forth,
     };
-    Ok((direction, edges))
+    (direction, edges)
 }
 
 /// Searches a topic in rounds, each of which reads the next range of offsets in every partition,
 /// until there are enough records, the byte budget is spent, or the partitions are exhausted.
 ///
 /// The response has the `records`, the offsets `before` and `after` what was read, from which the
-/// page can continue, and `over` if nothing is left in this direction. `skipped` is the reason why
-/// a search for a field could not look into some records.
+/// page can continue, the `unfinished` partitions that have more in this direction, and `over` if there
+/// are none. `skipped` is the reason why some records could not be decoded for the search.
 pub(super) async fn search(
     cluster: &mut Cluster,
     asked: Search,
     schemas: Option<&Schemas>,
+    lacks: &mut Lacks,
 ) -> Result<Value, Fault> {
     // With a registry, a record that may have a schema keeps all its bytes until `decode` below.
     let render = if schemas.is_some() { render_with_framing } else { render_record };
-    // The search is for a text in the raw bytes (`filter`), or for a field of the decoded record.
-    let filter = Filter::new(&asked.find, asked.within)?;
-    let by_field = asked.by_field(schemas)?;
+    let search = asked.wanted()?.map(|wanted| DecodedSearch::new(wanted, &asked.topic, schemas));
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
-    let bounds = fetch_bounds(cluster, &asked).await?;
-    let (direction, start_edges) = starting_point(cluster, &asked, &bounds).await?;
+    let bounds = fetch_bounds(cluster, &asked, lacks).await?;
+    let (direction, start_edges) = starting_point(cluster, &asked, &bounds, lacks).await;
 
     // `span` is the number of offsets that a round reads in each partition: many if few records may
     // match. `edges` has the offset at which each partition continues. A *stretch* is one round's
     // range in one partition, and keeps at most `per_partition` records.
     let per_partition = limit.div_ceil(bounds.len());
-    let is_filtered = filter.is_set() || by_field.is_some();
-    let span_min = if is_filtered { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };
+    let span_min = if search.is_some() { SEARCHED_AT_ONCE / bounds.len() as i64 } else { 1 };
     let mut span = span_min.max(per_partition as i64);
     let mut span_max = i64::MAX;
     let mut edges = start_edges.clone();
@@ -210,7 +224,7 @@ pub(super) async fn search(
 
         let listed =
             |partition, record: &Record<'_>| render(&asked.topic, partition, record, LISTED_BYTES);
-        if let Some(search) = &by_field {
+        if let Some(search) = &search {
             let may_shrink = span > 1;
             if !search.read(cluster, &mut stretches, may_shrink, &listed, &mut budget).await? {
                 // There was too much to decode at once, so repeat the round with shorter ranges.
@@ -219,9 +233,7 @@ pub(super) async fn search(
                 continue;
             }
         } else {
-            let show = |partition, record: &Record<'_>| {
-                filter.wants(record).then(|| listed(partition, record))
-            };
+            let show = |partition, record: &Record<'_>| Some(listed(partition, record));
             read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
         }
         for stretch in stretches {
@@ -244,17 +256,21 @@ pub(super) async fn search(
         Direction::Back => (&edges, &start_edges),
         Direction::Forth => (&start_edges, &edges),
     };
-    let is_over = edges.iter().all(|(partition, edge)| {
-        let bounds = bounds.get(partition).copied().unwrap_or_default();
-        direction.next(*edge, bounds, 1).is_empty()
-    });
+    let mut unfinished = Vec::from_iter(edges.keys().copied());
+    unfinished
+        .retain(|partition| !direction.next(edges[partition], bounds[partition], 1).is_empty());
     if let Some(schemas) = schemas {
         records = decode(schemas, &asked.topic, records, LISTED_BYTES).await?;
     }
-    let skipped = by_field.and_then(FieldSearch::into_skipped);
-    Ok(
-        json!({"records": records, "before": before, "after": after, "over": is_over, "skipped": skipped}),
-    )
+    let skipped = search.and_then(DecodedSearch::into_skipped);
+    Ok(json!({
+        "records": records,
+        "before": before,
+        "after": after,
+        "unfinished": unfinished,
+        "over": unfinished.is_empty(),
+        "skipped": skipped,
+    }))
 }
 
 #[derive(Deserialize)]

@@ -17,6 +17,8 @@ pub(super) struct Change {
     action: String,
     /// For a failover: whether the source is fenced, if the operator has said so.
     fence: Option<bool>,
+    /// The phase in which the user has seen the topic.
+    phase: Option<String>,
 }
 
 fn topic_to_json(described: &Described) -> Value {
@@ -103,6 +105,14 @@ async fn failover_action(cluster: &mut Cluster, asked: &Change) -> Result<Action
 
 /// Changes a mirrored topic. No action here removes records: that needs the command line, which previews them.
 pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Value, Fault> {
+    if let Some(seen) = asked.phase.as_deref() {
+        let stored = mirrors::stored(cluster, Some(&asked.topic)).await?;
+        if let Some(other) = stored.iter().find(|described| described.mirror.phase.name() != seen) {
+            let phase = other.mirror.phase.name();
+            return Err(Fault::changed(format!("{} is {phase} by now.", asked.topic)));
+        }
+    }
+
     let action = match asked.action.as_str() {
         "pause" => Action::Pause,
         "resume" => Action::Resume,

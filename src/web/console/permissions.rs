@@ -138,7 +138,8 @@ async fn with_directory(
         return Ok((user, None));
     }
 
-    match security.member(user.clone(), false).await {
+    let image = node.registry.context().image();
+    match security.member(user.clone(), false, &image).await {
         Ok(member) => Ok((member.principal, None)),
         Err(failure) if failure.is_temporary => {
             Err(Fault::unavailable(format!("The groups are unknown: {}.", failure.logged)))

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use super::fault::Fault;
 use super::groups::topic_name;
+use super::lacks::Lacks;
 use super::topics::CHANGE_MS;
 use vltava_client::Cluster;
 use vltava_client::admin::{log_dirs, partitions, topics};
@@ -23,10 +24,14 @@ type Sizes = BTreeMap<TopicPartition, BTreeMap<NodeId, i64>>;
 
 /// Lists the running reassignments with the replicas in sync, and the size of each replica whose
 /// broker answers. `count` is the number of all, also if the list is cut.
-pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
+pub(super) async fn list(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
+    lacks.require_controller()?;
     let mut running = partitions::reassignments(cluster, CHANGE_MS).await?;
     let count = running.len();
-    running.truncate(LISTED_MAX);
+    if count > LISTED_MAX {
+        running.truncate(LISTED_MAX);
+        lacks.add(format!("The list and the sums cover only the first {LISTED_MAX} partitions."));
+    }
     let places = Vec::from_iter(running.iter().map(|(place, _)| place.clone()));
 
     let mut in_sync = BTreeMap::new();

@@ -2,10 +2,13 @@
 //!
 //! Bytes are sent as base64, and the page decodes them as its reader chooses. Long ones are truncated.
 
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -13,6 +16,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use crate::local_registry::framed;
 use vltava_protocol::extensions::header::is_masked;
+use vltava_protocol::field::text_pattern;
 use vltava_protocol::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
 use vltava_protocol::wire::records::Record;
 use vltava_protocol::wire::stored::readable;
@@ -30,8 +34,6 @@ const DECODED_BYTES_MAX: usize = 64 << 10;
 const LISTED_PARTS: usize = 16;
 /// The limit for a record's key, value and headers together in the view of one record.
 const SHOWN_BYTES_MAX: usize = 17 << 20;
-/// The longest text to search for. Its compiled pattern takes hundreds of times as much memory.
-const TEXT_BYTES_MAX: usize = 10_000;
 
 /// The part of a record in which the search text must occur.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub(super) enum Within {
 }
 
 /// A search for a text, in upper or lower case.
+#[derive(Clone)]
 pub(super) struct Filter {
     text: Option<Regex>,
     within: Within,
@@ -53,16 +56,10 @@ pub(super) struct Filter {
 impl Filter {
     /// Creates a search filter. An empty text matches every record.
     pub(super) fn new(text: &str, within: Within) -> Result<Self, Fault> {
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(Fault::too_large(format!("A search has at most {TEXT_BYTES_MAX} bytes.")));
-        }
         if text.is_empty() {
             return Ok(Self { text: None, within });
         }
-        let pattern = RegexBuilder::new(&regex::escape(text))
-            .case_insensitive(true)
-            .build()
-            .map_err(|error| Fault::wrong(error.to_string()))?;
+        let pattern = text_pattern(text).map_err(Fault::too_large)?;
         Ok(Self { text: Some(pattern), within })
     }
 
@@ -70,11 +67,29 @@ impl Filter {
         self.text.is_some()
     }
 
-    pub(super) fn wants(&self, record: &Record<'_>) -> bool {
+    /// The parts that are searched, and that may have a schema.
+    pub(super) const fn parts(&self) -> &'static [Part] {
+        match self.within {
+            Within::Any => &[Part::Key, Part::Value],
+            Within::Key => &[Part::Key],
+            Within::Value => &[Part::Value],
+            Within::Headers => &[],
+        }
+    }
+
+    /// Whether `bytes` have the text, as it is or with the escapes of JSON.
+    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
         let Some(text) = &self.text else { return true };
+        text.is_match(bytes) || (bytes.contains(&b'\\') && text.is_match(&unescaped(bytes)))
+    }
+
+    pub(super) fn wants(&self, record: &Record<'_>) -> bool {
+        if !self.is_set() {
+            return true;
+        }
         let has = |part: Within, bytes: Option<&[u8]>| {
             (self.within == Within::Any || self.within == part)
-                && bytes.is_some_and(|bytes| text.is_match(bytes))
+                && bytes.is_some_and(|bytes| self.is_in(bytes))
         };
         has(Within::Key, record.key)
             || has(Within::Value, record.value)
@@ -82,6 +97,19 @@ impl Filter {
                 has(Within::Headers, Some(header.key)) || has(Within::Headers, header.value)
             })
     }
+}
+
+/// Replaces the escapes of JSON, such as `\u00fc`, by their letters.
+fn unescaped(bytes: &[u8]) -> Cow<'_, [u8]> {
+    // A letter may need two escapes, so a run of them is decoded together.
+    static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+"#).expect("it is a valid pattern")
+    });
+    ESCAPES.replace_all(bytes, |found: &regex::bytes::Captures<'_>| {
+        let quoted = [&b"\""[..], &found[0], &b"\""[..]].concat();
+        serde_json::from_slice::<String>(&quoted)
+            .map_or_else(|_| found[0].to_vec(), String::into_bytes)
+    })
 }
 
 /// A key, value or header as JSON: its size, and at most `bytes_max` of its bytes.
@@ -129,11 +157,15 @@ pub(super) fn render_with_framing(
                 shown["formats"][part.name()] = "not decoded".into();
                 continue;
             }
-            shown[part.name()]["framed"] =
-                json!([header.map(|header| STANDARD.encode(header)), STANDARD.encode(data)]);
+            shown[part.name()]["framed"] = to_decode(header, data);
         }
     }
     shown
+}
+
+/// The field `framed` of a key or a value, for `schemas::decode`. `header` has the id of its schema.
+pub(super) fn to_decode(header: Option<&[u8]>, data: &[u8]) -> Value {
+    json!([header.map(|header| STANDARD.encode(header)), STANDARD.encode(data)])
 }
 
 /// Renders a record as JSON, with at most `bytes_max` bytes of its key, its value and each header.
@@ -163,8 +195,8 @@ pub(super) fn render_record(
         "headerCount": record.headers.len(),
         "formats": {"key": record.key.map(detect_format), "value": record.value.map(detect_format)},
         "masked": is_masked(record),
-    // The fields of a record from a coordinator's topic, such as `__consumer_offsets`.
-    "decoded": decode_internal(topic, record),
+        // The fields of a record from a coordinator's topic, such as `__consumer_offsets`.
+        "decoded": decode_internal(topic, record),
     })
 }
 
@@ -219,6 +251,15 @@ mod tests {
         assert!(found("K1", Within::Key) && !found("k1", Within::Headers));
         assert!(found("t-1", Within::Headers) && found("TRACE", Within::Any));
         assert!(!found("h.llo", Within::Any), "it is a text and no pattern");
+    }
+
+    #[test]
+    fn a_text_is_found_behind_the_escapes_of_json() {
+        let has = |text: &str, json: &str| {
+            Filter::new(text, Within::Any).expect("any text will do").is_in(json.as_bytes())
+        };
+        assert!(has("ZÜR", r#""Z\u00fcrich""#) && has("a/😀", r#""a\/\ud83d\ude00""#));
+        assert!(has(r"\u00fc", r#""\u00fc""#) && !has("ü", r#""\\u00fc""#));
     }
 
     #[test]

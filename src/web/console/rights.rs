@@ -12,9 +12,10 @@ use vltava_client::admin::{acls, users};
 use vltava_network::sasl::scram::Mechanism;
 use vltava_protocol::acl;
 use vltava_protocol::error::ErrorCode;
-use vltava_protocol::principal::ROLE;
+use vltava_protocol::principal::{Principal, ROLE, user_name};
 use vltava_security::presets::{self, PRESETS, Preset};
 use vltava_security::vocabulary::{self, CLUSTER_NAME, ResourceType, WILDCARD};
+use vltava_security::void::why_void;
 
 /// The number of iterations for hashing a password.
 const ITERATIONS: i32 = 8192;
@@ -59,6 +60,7 @@ fn acl_to_json(acl: &acl::Acl) -> Value {
         "host": acl.host,
         "operation": operation,
         "permission": permission,
+        "void": why_void(acl),
     })
 }
 
@@ -126,13 +128,20 @@ pub(super) async fn grant_preset(cluster: &mut Cluster, asked: &Grant) -> Result
             new_acls.push(parsed(words, [name, asked.principal.as_str(), WILDCARD])?);
         }
     }
+    create(cluster, new_acls).await
+}
+
+/// Adds ACLs, unless one of them can never match.
+async fn create(cluster: &mut Cluster, new_acls: Vec<acl::Acl>) -> Result<Value, Fault> {
+    if let Some(why) = new_acls.iter().find_map(why_void) {
+        return Err(Fault::wrong(format!("This ACL can never match: {why}.")));
+    }
     cluster.call(&acls::create_request(new_acls)).await?;
     Ok(json!({}))
 }
 
 pub(super) async fn create_acl(cluster: &mut Cluster, acl: &Acl) -> Result<Value, Fault> {
-    cluster.call(&acls::create_request([acl.parsed()?])).await?;
-    Ok(json!({}))
+    create(cluster, vec![acl.parsed()?]).await
 }
 
 pub(super) async fn delete_acl(cluster: &mut Cluster, acl: &Acl) -> Result<Value, Fault> {
@@ -146,6 +155,8 @@ pub(super) struct User {
     mechanism: String,
     #[serde(default)]
     password: String,
+    /// Whether the user had a password when the dialog was opened.
+    exists: Option<bool>,
 }
 
 fn mechanism(user: &User) -> Result<Mechanism, Fault> {
@@ -161,6 +172,12 @@ pub(super) async fn users(cluster: &mut Cluster) -> Result<Value, Fault> {
     Ok(json!({"users": users.collect::<Vec<_>>()}))
 }
 
+/// The mechanisms for which `user` has a password.
+async fn mechanisms_of(cluster: &mut Cluster, user: &str) -> Result<Vec<Mechanism>, Fault> {
+    let present = users::all(cluster).await?.into_iter().find(|(name, _)| name == user);
+    Ok(present.map(|(_, mechanisms)| mechanisms).unwrap_or_default())
+}
+
 /// Adds a user, or changes a user's password. The brokers get only its salted hash.
 ///
 /// A user has one password for each mechanism. All are set, or the old password would stay valid.
@@ -169,8 +186,18 @@ pub(super) async fn set_user(cluster: &mut Cluster, asked: User) -> Result<Value
         return Err(Fault::wrong(ErrorCode::UnacceptableCredential.message()));
     }
     let chosen = mechanism(&asked)?;
-    let present = users::all(cluster).await?.into_iter().find(|(user, _)| *user == asked.user);
-    let mut mechanisms = present.map(|(_, mechanisms)| mechanisms).unwrap_or_default();
+    let user =
+        if asked.exists == Some(true) { asked.user.as_str() } else { user_name(&asked.user) };
+    let mut mechanisms = mechanisms_of(cluster, user).await?;
+    match asked.exists {
+        Some(false) if !mechanisms.is_empty() => {
+            return Err(Fault::changed(format!("{user} exists: use Change password in its row.")));
+        }
+        Some(true) if !mechanisms.contains(&chosen) => {
+            return Err(Fault::changed(format!("This password of {user} was deleted meanwhile.")));
+        }
+        _ => {}
+    }
     if !mechanisms.contains(&chosen) {
         mechanisms.push(chosen);
     }
@@ -178,12 +205,26 @@ pub(super) async fn set_user(cluster: &mut Cluster, asked: User) -> Result<Value
     // One request may change a user only once.
     for mechanism in mechanisms {
         let credential = (mechanism, asked.password.as_str(), ITERATIONS);
-        users::alter(cluster, &asked.user, &[], &[credential]).await?;
+        users::alter(cluster, user, &[], &[credential]).await?;
     }
     Ok(json!({}))
 }
 
-pub(super) async fn delete_user(cluster: &mut Cluster, asked: User) -> Result<Value, Fault> {
-    users::alter(cluster, &asked.user, &[mechanism(&asked)?], &[]).await?;
+/// Deletes a password. The `caller` keeps its own last one, so that an administrator is always left.
+pub(super) async fn delete_user(
+    cluster: &mut Cluster,
+    asked: User,
+    caller: &Principal,
+) -> Result<Value, Fault> {
+    let chosen = mechanism(&asked)?;
+    let is_own = caller.as_str() == Principal::user(&asked.user).as_str();
+    if is_own && mechanisms_of(cluster, &asked.user).await? == [chosen] {
+        return Err(Fault::wrong(
+            "This is your own last password, and perhaps no administrator would be left. Log in as \
+             another administrator to delete it.",
+        ));
+    }
+
+    users::alter(cluster, &asked.user, &[chosen], &[]).await?;
     Ok(json!({}))
 }

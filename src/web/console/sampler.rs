@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::counters::{Counters, Offsets, behind, committed};
+use super::counters::{Counters, behind};
 use super::history::History;
+use super::lacks::Lacks;
 use super::load::Load;
+use super::progress::{self, Offsets};
 use super::topics::offsets;
 use crate::access::Access;
 use vltava_client::admin::topics::refresh;
@@ -78,7 +80,8 @@ fn is_watched(looked_at: &Cell<Option<Instant>>) -> bool {
     looked_at.get().is_some_and(|time| time.elapsed() < WATCHED_FOR)
 }
 
-fn inter_broker_client(context: &Context, route: &Route) -> Option<Cluster> {
+/// A client with the node's own login; none until the node has registered its listeners.
+pub(super) fn inter_broker_client(context: &Context, route: &Route) -> Option<Cluster> {
     let image = context.image();
     let listener = context.config.load().inter_broker_listener_name();
     let endpoint = image.cluster.endpoint(context.node_id, &listener)?;
@@ -90,10 +93,15 @@ fn inter_broker_client(context: &Context, route: &Route) -> Option<Cluster> {
 /// Takes one sample. The flag is false if the coordinators did not answer, so that lags are
 /// missing.
 async fn sample(context: &Context, cluster: &mut Cluster) -> (Counters, bool) {
+    let mut lacks = Lacks::default();
     let committed = match context.image().topics.id(OFFSETS_TOPIC) {
-        Some(_) => timeout(ASKING_MAX, committed(cluster)).await.ok().and_then(Result::ok),
+        Some(_) => timeout(ASKING_MAX, progress::of_all(cluster, &mut lacks))
+            .await
+            .ok()
+            .and_then(Result::ok),
         None => Some(BTreeMap::new()),
     };
+    let committed = committed.filter(|_| lacks.is_whole());
     let has_lags = committed.is_some();
     let committed = committed.unwrap_or_default();
 
@@ -146,7 +154,7 @@ async fn ask_leaders(cluster: &mut Cluster, places: Vec<TopicPartition>, time: M
     }
     let asking = async {
         refresh(cluster, &places).await.ok()?;
-        offsets(cluster, places.iter().cloned(), time).await.ok()
+        Some(offsets(cluster, places.iter().cloned(), time, &mut Lacks::default()).await)
     };
     timeout(ASKING_MAX, asking).await.ok().flatten().unwrap_or_default()
 }

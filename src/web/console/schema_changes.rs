@@ -4,9 +4,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::schemas::Draft;
+use super::schemas::{Draft, settings, version_numbers};
 use crate::local_registry::Schemas;
-use vltava_schemas::catalog::{Source as _, escaped};
+use vltava_schemas::catalog::{Source as _, diff, escaped};
 
 /// A subject as a part of a path. An empty one would lead to another route.
 fn in_path(subject: &str) -> Result<String, Fault> {
@@ -20,7 +20,20 @@ fn in_path(subject: &str) -> Result<String, Fault> {
 /// Registers a version, or finds the one that has this schema already.
 pub(super) async fn register(schemas: &Schemas, asked: Draft) -> Result<Value, Fault> {
     let target = format!("/subjects/{}/versions", in_path(&asked.subject)?);
-    let answer = schemas.source.call("POST", &target, Some(&asked.body())).await?;
+    let body = asked.body();
+    let answer = match schemas.source.call("POST", &target, Some(&body)).await {
+        // The message of this refusal is a dump for programs. A check gives the reasons one by one.
+        Err(mut refusal) if refusal.status == 409 => {
+            let check = format!("/compatibility{target}?verbose=true");
+            let checked = schemas.source.call("POST", &check, Some(&body)).await;
+            let reasons = checked.map(|answer| diff::reasons(&answer)).unwrap_or_default();
+            if !reasons.is_empty() {
+                refusal.message = format!("The schema is incompatible.\n{}", reasons.join("\n"));
+            }
+            return Err(refusal.into());
+        }
+        answer => answer?,
+    };
     Ok(json!({"id": answer["id"], "version": answer["version"]}))
 }
 
@@ -32,9 +45,18 @@ pub(super) struct Deletion {
     /// Whether to remove for good what was deleted softly before.
     #[serde(default)]
     permanent: bool,
+    /// The latest version that the user has seen, deleted or not.
+    latest: Option<i64>,
 }
 
+/// Deletes a version or a subject, unless the subject has got another version meanwhile.
 pub(super) async fn delete(schemas: &Schemas, asked: Deletion) -> Result<Value, Fault> {
+    if asked.latest.is_some()
+        && version_numbers(schemas, &asked.subject).await?.last() != asked.latest.as_ref()
+    {
+        return Err(Fault::changed(format!("{} has other versions now.", asked.subject)));
+    }
+
     let version = asked.version.map(|number| format!("/versions/{number}")).unwrap_or_default();
     let subject = in_path(&asked.subject)?;
     let permanent = asked.permanent;
@@ -57,6 +79,8 @@ pub(super) struct Change {
     setting: Setting,
     /// None removes the subject's own settings of this kind.
     value: Option<String>,
+    /// The value that the user has seen.
+    seen: Option<String>,
 }
 
 /// Sets the compatibility level or the mode of a subject or of the whole registry, or lets a
@@ -70,6 +94,20 @@ pub(super) async fn configure(schemas: &Schemas, asked: Change) -> Result<Value,
         Some(subject) => format!("{route}/{}", in_path(subject)?),
         None => route.to_owned(),
     };
+
+    if let Some(seen) = asked.seen.as_deref() {
+        let (level, mode) = settings(schemas, asked.subject.as_deref()).await;
+        let present = match asked.setting {
+            Setting::Compatibility => level,
+            Setting::Mode => mode,
+        };
+        if let Some(present) = present.as_str().filter(|present| *present != seen) {
+            return Err(Fault::changed(format!(
+                "The {field} was changed meanwhile, to {present}."
+            )));
+        }
+    }
+
     match (asked.value, asked.subject) {
         (Some(value), _) => {
             schemas.source.call("PUT", &target, Some(&json!({field: value}))).await?

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::lacks::Lacks;
 use super::records::piece;
 use crate::local_registry::Schemas;
 use vltava_network::http::Job;
@@ -69,7 +70,7 @@ pub(super) struct Summary {
 /// The latest version of each subject; null without a registry.
 pub(super) async fn list(schemas: Option<&Schemas>) -> Result<Value, Fault> {
     let Some(schemas) = schemas else { return Ok(json!({"subjects": null})) };
-    let (level, mode) = settings(schemas, "").await;
+    let (level, mode) = settings(schemas, None).await;
     Ok(json!({"subjects": latest_versions(schemas, ":*:").await?, "level": level, "mode": mode}))
 }
 
@@ -82,10 +83,11 @@ pub(super) async fn latest_versions(
         .await
 }
 
-/// Returns the compatibility level and the mode. `suffix` follows `/config` and `/mode` in the
-/// path, and is empty for the whole registry. An error gives null, because not every user may read
-/// them.
-async fn settings(schemas: &Schemas, suffix: &str) -> (Value, Value) {
+/// Returns the compatibility level and the mode of a subject, or of the whole registry. An error
+/// gives null, because not every user may read them.
+pub(super) async fn settings(schemas: &Schemas, subject: Option<&str>) -> (Value, Value) {
+    let suffix =
+        subject.map(|name| format!("/{}?defaultToGlobal=true", escaped(name))).unwrap_or_default();
     let config = get(schemas, &format!("/config{suffix}")).await.unwrap_or_default();
     let mode = get(schemas, &format!("/mode{suffix}")).await.unwrap_or_default();
     (config["compatibilityLevel"].clone(), mode["mode"].clone())
@@ -96,17 +98,28 @@ pub(super) struct Named {
     subject: String,
 }
 
+/// The numbers of a subject's versions, deleted ones included, in ascending order.
+pub(super) async fn version_numbers(schemas: &Schemas, subject: &str) -> Result<Vec<i64>, Refusal> {
+    get_all_pages(schemas, &format!("/subjects/{}/versions?deleted=true", escaped(subject))).await
+}
+
 /// Lists the latest versions of a subject, deleted ones included, with its level and mode.
-pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fault> {
+pub(super) async fn subject(
+    schemas: &Schemas,
+    asked: Named,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
     let name = escaped(&asked.subject);
-    let numbers: Vec<i64> =
-        get_all_pages(schemas, &format!("/subjects/{name}/versions?deleted=true")).await?;
+    let numbers = version_numbers(schemas, &asked.subject).await?;
+    if numbers.len() > VERSIONS_MAX {
+        lacks.add(format!("Only the latest {VERSIONS_MAX} versions are listed."));
+    }
     let mut versions: Vec<Summary> = Vec::new();
     for number in numbers.iter().rev().take(VERSIONS_MAX) {
         let target = format!("/subjects/{name}/versions/{number}?deleted=true");
         versions.push(schemas.source.get_as(&target).await?);
     }
-    let (level, mode) = settings(schemas, &format!("/{name}?defaultToGlobal=true")).await;
+    let (level, mode) = settings(schemas, Some(&asked.subject)).await;
     Ok(json!({"versions": versions, "level": level, "mode": mode}))
 }
 

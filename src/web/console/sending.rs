@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::encoding::{Encoding, encode};
 use super::fault::Fault;
 use super::messages::{Place, WHOLE_BYTES, read_one};
-use super::topics::find_topic;
+use super::topics::find_same_topic;
 use crate::local_registry::Schemas;
 use vltava_client::partition::Target;
 use vltava_client::partitioner::partition_of;
@@ -30,6 +30,8 @@ const SEND_MS: i32 = 10_000;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Typed {
     topic: String,
+    /// The id of the topic that the user has seen.
+    id: Option<String>,
     partition: Option<PartitionId>,
     key: Option<String>,
     value: Option<String>,
@@ -50,7 +52,7 @@ pub(super) async fn send(
     now: Millis,
 ) -> Result<Value, Fault> {
     let topic = &*asked.topic;
-    let count = find_topic(cluster, topic).await?.partitions.len();
+    let count = find_same_topic(cluster, topic, asked.id.as_deref()).await?.partitions.len();
     let key = encode(schemas, topic, Part::Key, asked.key_as, asked.key).await?;
     let value = encode(schemas, topic, Part::Value, asked.value_as, asked.value).await?;
     let partition = asked.partition.unwrap_or_else(|| {

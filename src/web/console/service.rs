@@ -15,11 +15,13 @@ use super::beside_kafka::{self, Programs};
 use super::fault::Fault;
 use super::gate::Gate;
 use super::history::History;
+use super::lacks::Lacks;
 use super::load::Load;
+use super::pulse::{FRESH_MS, Pulse, RECENT_MS};
 use super::reply::Reply;
 use super::sessions::{Session, Sessions, check_node};
 use super::sign_on::{Renewal, Returned, SignOn};
-use super::{files, guard, routes, sampler};
+use super::{changes, files, guard, routes, sampler};
 use crate::access::logins::{Login, Refusal, Users, is_secured, parse_authorization};
 use crate::access::ticket::{Ticket, cost};
 use crate::access::{Access, HttpListenerSpec};
@@ -44,6 +46,8 @@ const BODY_MAX: Duration = Duration::from_secs(10 * 60);
 const LOGIN_BYTES_MAX: usize = 32 * 1024;
 /// The most values in a call. Each takes hundreds of bytes when it is parsed.
 const VALUES_MAX: usize = 20_000;
+/// The header that says for how many ms the user has not touched the page.
+const UNTOUCHED: &str = "X-Console-Untouched";
 /// How often expired sessions are removed.
 const FORGET_EVERY: Duration = Duration::from_secs(10);
 
@@ -60,6 +64,7 @@ pub(super) struct Node {
     pub(super) users: Option<Users>,
     /// The past of the brokers' traffic and disks.
     pub(super) load: Load,
+    pulse: Pulse,
 }
 
 /// Runs the console until its socket fails. `route` is the node's own way to the brokers, which the
@@ -94,6 +99,7 @@ pub async fn serve_console(
             programs: Programs::default(),
             users,
             load: Load::default(),
+            pulse: Pulse::new(route.clone()),
         },
     });
 
@@ -194,7 +200,13 @@ impl Service {
                 return without_body(upload, Err(Fault::login("Log in to see this.")).into()).await;
             }
             ("logout", Some(session)) => {
-                return without_body(upload, self.log_out(head, &session)).await;
+                return without_body(upload, self.log_out(&session)).await;
+            }
+            // This call waits for no other, or a busy user would take the node for dead.
+            ("pulse", Some(_)) => {
+                connection.has_user.set(true);
+                let seen = self.node.pulse.take(self.node.registry.context(), FRESH_MS).await;
+                return without_body(upload, Ok(seen.to_json()).into()).await;
             }
             (_, Some(session)) => session,
         };
@@ -211,7 +223,10 @@ impl Service {
             };
             let reply = match ticket.read(upload, routes::bytes_max(name), BODY_MAX).await {
                 Ok(body) => {
-                    self.call(name, &body, &session, connection.address, &mut ticket).await.into()
+                    let change = head.header(changes::HEADER);
+                    self.call(name, &body, change, &session, connection.address, &mut ticket)
+                        .await
+                        .into()
                 }
                 Err(unread) => unreadable(&unread),
             };
@@ -247,31 +262,37 @@ impl Service {
         }
 
         let cookie = guard::cookie(head, &self.cookie);
+        let token = head.header(guard::TOKEN);
         // A call needs the session's token in a header besides the cookie, because servers at other
         // ports of this host get the cookie too. So the cookie alone must never reveal the token.
         // Only where nobody logs in may the call `session` come without it.
         let has_token = |session: &Rc<Session>| {
-            head.header(guard::TOKEN) == Some(&*session.token)
-                || (name == "session" && !gate.needs_login())
+            token == Some(&*session.token) || (name == "session" && !gate.needs_login())
         };
 
+        let now_ms = self.node.clock.monotonic();
+        let session = self.sessions.find(cookie, token, now_ms).filter(has_token);
+        if let Some(session) = &session {
+            let untouched_ms = head.header(UNTOUCHED).and_then(|text| text.parse().ok());
+            session.note_call(now_ms, untouched_ms.unwrap_or(0));
+        }
+
         // Check that the session's login is still valid.
-        let session = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
         let checked = match (name, &session) {
             // These work whatever has become of the last session's login.
             ("login" | "sign-on" | "logout", _) | ("session", None) => Ok(()),
             (_, Some(session)) => self.check_session(session, address).await,
             (_, None) => {
                 // Tell a browser that a proxy has sent to another node why it has no session here.
-                check_node(self.node.id, head.header(guard::TOKEN).unwrap_or_default()).map(drop)
+                check_node(self.node.id, token.unwrap_or_default()).map(drop)
             }
         };
 
         match checked {
             Err(fault) if fault.code == Fault::LOGIN => {
                 // The login has ended.
-                if session.is_some() {
-                    self.sessions.log_out(cookie);
+                if let Some(session) = &session {
+                    self.sessions.log_out(session);
                 }
                 if name == "session" { Ok(None) } else { Err(fault) }
             }
@@ -297,11 +318,13 @@ impl Service {
     }
 
     /// Reserves memory for a call whose body has arrived, and answers it with the rights of the
-    /// session's user. Gives up if the browser leaves, or after `CALL_MAX`.
+    /// session's user. Gives up after `CALL_MAX`. It also gives up if the browser leaves, unless the
+    /// call is a confirmed change, which has the id `change`.
     async fn call(
         &self,
         name: &str,
         body: &[u8],
+        change: Option<&str>,
         session: &Rc<Session>,
         address: IpAddr,
         ticket: &mut Ticket,
@@ -327,7 +350,16 @@ impl Service {
             let mut with_user_login =
                 Box::pin(beside_kafka::cluster(&self.node, &login, caller)).await;
             let cluster = with_user_login.as_mut().unwrap_or(cluster);
-            Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
+
+            let seen = self.node.pulse.take(registry.context(), RECENT_MS).await;
+            // This node's own broker is the way to all others, however slow it is.
+            cluster.avoid(seen.silent.iter().copied().filter(|id| *id != self.node.id).collect());
+            let mut lacks = Lacks::new(seen, &registry.context().image());
+            let user = &caller.principal;
+            let call =
+                routes::Call { name, body, node: &self.node, schemas: schemas.as_ref(), user };
+            let outcome = Box::pin(routes::answer(&call, cluster, &mut lacks)).await;
+            lacks.attach(outcome)
         });
         let answer = async {
             if !matches!(name, "counters" | "history") {
@@ -348,8 +380,13 @@ impl Service {
             Ok(self.history.borrow().points(&routes::read(body)?, &counters, now_ms))
         };
 
-        let answer = ticket.while_wanted(timeout(CALL_MAX, answer)).await;
-        answer.and_then(Result::ok).unwrap_or_else(|| Err(Fault::busy()))
+        let answer = Box::pin(async {
+            timeout(CALL_MAX, answer).await.unwrap_or_else(|_| Err(Fault::late()))
+        });
+        match change {
+            Some(id) => session.changes.once(id, answer).await,
+            None => ticket.while_wanted(answer).await.unwrap_or_else(|| Err(Fault::busy())),
+        }
     }
 
     /// The response to the call `session`: the ways to log in, and the user if there is a session.
@@ -370,8 +407,8 @@ impl Service {
             "passwords": gate.takes_passwords,
             "tokens": gate.takes_tokens,
             "signOn": self.sign_on.as_ref().map(|sign_on| sign_on.address()),
-        "user": user,
-        "groups": session.map(|session| Value::from_iter(session.login().principal.groups().names())),
+            "user": user,
+            "groups": session.map(|session| Value::from_iter(session.login().principal.groups().names())),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),
         })
@@ -389,7 +426,7 @@ impl Service {
             (Ok(Proof { returned: Some(returned), .. }), _) => {
                 let finished = async { self.sign_on()?.finish(&returned, address).await };
                 return match finished.await {
-                    Ok((login, renewal)) => self.open_session(login, Some(renewal)),
+                    Ok((login, renewal)) => self.open_session(head, login, Some(renewal)),
                     Err(fault) => Err(fault).into(),
                 };
             }
@@ -404,22 +441,25 @@ impl Service {
         };
 
         match self.access.log_in(credentials, address).await {
-            Ok(login) => self.open_session(login, None),
+            Ok(login) => self.open_session(head, login, None),
             Err(refusal) => Err(Fault::from(refusal)).into(),
         }
     }
 
-    fn open_session(&self, login: Login, renewal: Option<Renewal>) -> Reply {
-        let (cookie, session) = self.sessions.add(login, renewal, self.node.clock.monotonic());
-        let cookie = Some(self.set_cookie(&session, &cookie, ""));
+    fn open_session(&self, head: &Head, login: Login, renewal: Option<Renewal>) -> Reply {
+        let cookie = guard::cookie(head, &self.cookie);
+        let session = self.sessions.add(login, renewal, cookie, self.node.clock.monotonic());
+        let cookie = Some(self.set_cookie(&session, &session.cookie, ""));
         Reply { cookie, ..Ok(self.describe(Some(&session))).into() }
     }
 
-    fn log_out(&self, head: &Head, session: &Session) -> Reply {
-        self.sessions.log_out(guard::cookie(head, &self.cookie));
+    fn log_out(&self, session: &Session) -> Reply {
+        self.sessions.log_out(session);
         let signed_on = self.sign_on.as_ref().zip(session.renewal.as_ref());
         let provider = signed_on.and_then(|(sign_on, renewal)| sign_on.log_out(renewal));
-        let cookie = Some(self.set_cookie(session, "", "; Max-Age=0"));
+        // The browser's other tabs still need the cookie.
+        let is_last = !self.sessions.has_cookie(&session.cookie);
+        let cookie = is_last.then(|| self.set_cookie(session, "", "; Max-Age=0"));
         Reply { cookie, ..Ok(json!({"provider": provider})).into() }
     }
 

@@ -1,6 +1,7 @@
 //! The people who use the console: one session for each login, or one for all where nobody logs in.
 //!
-//! A session ends by a logout, when its login expires, after [`IDLE_MS`] without a call, or after [`LIFETIME_MS`].
+//! A session ends by a logout, when its login expires, after [`IDLE_MS`] without use, or after [`LIFETIME_MS`].
+//! A page that only refreshes itself is not in use.
 //! Beyond [`SESSIONS_MAX`] the user with the most sessions loses the one that was idle for longest.
 
 use std::cell::{Cell, RefCell};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
+use super::changes::Changes;
 use super::fault::Fault;
 use super::sign_on::Renewal;
 use crate::access::logins::Login;
@@ -33,8 +35,8 @@ const CALLS_MAX: usize = 8;
 const PERMIT_WAIT: Duration = Duration::from_secs(10);
 /// How long a session keeps its connections and its counters after its last call.
 const KEPT_MS: Millis = 60_000;
-/// How long a session's sampled counters are cached for its other pages. Pages poll at twice this interval.
-const COUNTERS_MS: Millis = 5_000;
+/// How long a session's sampled counters are cached for its other pages. Pages ask less often.
+const COUNTERS_MS: Millis = 4_000;
 
 /// The inputs that decide a session user's rights: the address of a call, and the ACLs.
 type Rights = (IpAddr, AclsImage);
@@ -57,20 +59,25 @@ pub(super) fn check_node(node: NodeId, marked: &str) -> Result<&str, Fault> {
     }
 }
 
-/// The session of one logged-in browser.
+/// The session of one tab that has logged in.
 pub(super) struct Session {
     login: RefCell<Rc<Login>>,
     /// The means to get the next login; only after a single sign-on.
     pub(super) renewal: Option<Renewal>,
     /// The secret that the pages send with each call.
     pub(super) token: String,
+    /// The secret in the browser's cookie. The sessions of one browser share it, since it has only one.
+    pub(super) cookie: String,
+    pub(super) changes: Changes,
     /// Idle clients of the cluster, with the addresses and logins for which they act. Each serves one call at a time.
     idle: RefCell<Vec<(IpAddr, Rc<Login>, Cluster)>>,
     permits: Semaphore,
     /// The latest counters, and when and with which rights they were read.
     counters: Mutex<Option<(Millis, Rights, Value)>>,
     began_ms: Millis,
+    /// When the user has last touched the page.
     used_ms: Cell<Millis>,
+    called_ms: Cell<Millis>,
 }
 
 impl Session {
@@ -79,12 +86,21 @@ impl Session {
             login: RefCell::new(Rc::new(login)),
             renewal,
             token: mark_with_node(node, &Uuid::random().to_string()),
+            cookie: Uuid::random().to_string(),
+            changes: Changes::default(),
             idle: RefCell::default(),
             permits: Semaphore::new(CALLS_MAX),
             counters: Mutex::default(),
             began_ms: now_ms,
             used_ms: Cell::new(now_ms),
+            called_ms: Cell::new(now_ms),
         }
+    }
+
+    /// Notes a call of a page that its user has not touched for `untouched_ms`.
+    pub(super) fn note_call(&self, now_ms: Millis, untouched_ms: u32) {
+        self.called_ms.set(now_ms);
+        self.used_ms.set(self.used_ms.get().max(now_ms - Millis::from(untouched_ms)));
     }
 
     /// The current login.
@@ -169,7 +185,7 @@ impl Session {
     }
 }
 
-/// All sessions, by the secret in the browser's cookie.
+/// All sessions, by their tokens.
 pub(super) struct Sessions {
     open: RefCell<HashMap<String, Rc<Session>>>,
     /// The session that all users share when the console has no logins.
@@ -184,26 +200,41 @@ impl Sessions {
         Self { open: RefCell::default(), common, node }
     }
 
-    /// The session of a browser that has this cookie.
-    pub(super) fn find(&self, cookie: Option<&str>, now_ms: Millis) -> Option<Rc<Session>> {
+    /// The session of a call with this cookie and this token. Where nobody logs in, neither counts.
+    pub(super) fn find(
+        &self,
+        cookie: Option<&str>,
+        token: Option<&str>,
+        now_ms: Millis,
+    ) -> Option<Rc<Session>> {
         if let Some(common) = &self.common {
             return Some(common.clone());
         }
         self.forget_old(now_ms);
-        let session = self.open.borrow().get(cookie?)?.clone();
-        session.used_ms.set(now_ms);
-        Some(session)
+        let session = self.open.borrow().get(token?)?.clone();
+        (cookie? == session.cookie).then_some(session)
     }
 
-    /// Opens a session, and returns it with the value of its cookie. If there are too many
+    /// Whether a session has this cookie.
+    pub(super) fn has_cookie(&self, cookie: &str) -> bool {
+        self.open.borrow().values().any(|session| session.cookie == cookie)
+    }
+
+    /// Opens a session for a browser that may have a `cookie` from another tab. If there are too many
     /// sessions, the user with the most loses the session that has been idle for longest.
     pub(super) fn add(
         &self,
         login: Login,
         renewal: Option<Renewal>,
+        cookie: Option<&str>,
         now_ms: Millis,
-    ) -> (String, Rc<Session>) {
+    ) -> Rc<Session> {
         self.forget_old(now_ms);
+        let mut session = Session::new(self.node, login, renewal, now_ms);
+        if let Some(cookie) = cookie.filter(|cookie| self.has_cookie(cookie)) {
+            session.cookie = cookie.to_owned();
+        }
+
         let mut open = self.open.borrow_mut();
         if open.len() >= SESSIONS_MAX {
             let user = |session: &Session| session.login().principal.as_str().to_owned();
@@ -214,23 +245,22 @@ impl Sessions {
             let evicted = open
                 .iter()
                 .max_by_key(|(_, session)| (counts[&user(session)], Reverse(session.used_ms.get())))
-                .map(|(cookie, _)| cookie.clone());
-            if let Some(cookie) = evicted {
-                open.remove(&cookie);
+                .map(|(token, _)| token.clone());
+            if let Some(token) = evicted {
+                open.remove(&token);
             }
         }
 
-        let cookie = Uuid::random().to_string();
-        let session = Rc::new(Session::new(self.node, login, renewal, now_ms));
-        open.insert(cookie.clone(), session.clone());
-        (cookie, session)
+        let session = Rc::new(session);
+        open.insert(session.token.clone(), session.clone());
+        session
     }
 
     /// Removes expired sessions with their passwords, and closes the connections of idle ones.
     pub(super) fn forget_old(&self, now_ms: Millis) {
         let mut open = self.open.borrow_mut();
         open.retain(|_, session| !session.is_over(now_ms));
-        for session in open.values().filter(|session| now_ms - session.used_ms.get() > KEPT_MS) {
+        for session in open.values().filter(|session| now_ms - session.called_ms.get() > KEPT_MS) {
             session.idle.take();
             if let Ok(mut counters) = session.counters.try_lock() {
                 *counters = None;
@@ -239,10 +269,8 @@ impl Sessions {
     }
 
     /// Ends a session.
-    pub(super) fn log_out(&self, cookie: Option<&str>) {
-        if let Some(cookie) = cookie {
-            self.open.borrow_mut().remove(cookie);
-        }
+    pub(super) fn log_out(&self, session: &Session) {
+        self.open.borrow_mut().remove(&session.token);
     }
 }
 
@@ -256,54 +284,79 @@ mod tests {
         login
     }
 
+    /// Whether a call of a page that was just touched finds `session`.
+    fn is_used(sessions: &Sessions, session: &Session, now_ms: Millis) -> bool {
+        let found = sessions.find(Some(&session.cookie), Some(&session.token), now_ms);
+        found.inspect(|found| found.note_call(now_ms, 0)).is_some()
+    }
+
     #[test]
     fn a_session_ends_when_it_is_idle_old_or_logged_out() {
         let sessions = Sessions::new(1, true, 0);
-        let (cookie, opened) = sessions.add(user("a"), None, 0);
-        assert!(sessions.find(None, 0).is_none() && sessions.find(Some("x"), 0).is_none());
-        let found = |now_ms| sessions.find(Some(&cookie), now_ms).map(|one| one.token.clone());
-        assert_eq!(found(IDLE_MS), Some(opened.token.clone()));
-        assert_eq!(found(2 * IDLE_MS), Some(opened.token.clone()), "each use keeps it open");
-        assert_eq!(found(3 * IDLE_MS + 1), None);
+        let session = sessions.add(user("a"), None, None, 0);
+        assert!(sessions.find(None, Some(&session.token), 0).is_none());
+        assert!(sessions.find(Some("x"), Some(&session.token), 0).is_none());
+        assert!(sessions.find(Some(&session.cookie), None, 0).is_none());
+        assert!(is_used(&sessions, &session, IDLE_MS));
+        assert!(is_used(&sessions, &session, 2 * IDLE_MS), "each use keeps it open");
+        assert!(!is_used(&sessions, &session, 3 * IDLE_MS + 1));
 
-        let (cookie, _) = sessions.add(user("a"), None, 0);
+        let session = sessions.add(user("a"), None, None, 0);
         for hour in 1..=12 {
-            assert!(sessions.find(Some(&cookie), hour * IDLE_MS).is_some(), "{hour}");
+            assert!(is_used(&sessions, &session, hour * IDLE_MS), "{hour}");
         }
-        assert!(sessions.find(Some(&cookie), LIFETIME_MS + 1).is_none());
+        assert!(!is_used(&sessions, &session, LIFETIME_MS + 1));
 
-        sessions.add(user("a"), None, 0);
+        sessions.add(user("a"), None, None, 0);
         sessions.forget_old(IDLE_MS + 1);
         assert!(sessions.open.borrow().is_empty(), "its password is not kept");
 
-        let (cookie, _) = sessions.add(user("a"), None, 0);
-        sessions.log_out(Some(&cookie));
-        assert!(sessions.find(Some(&cookie), 0).is_none());
+        let session = sessions.add(user("a"), None, None, 0);
+        sessions.log_out(&session);
+        assert!(!is_used(&sessions, &session, 0));
+    }
+
+    #[test]
+    fn the_refreshes_of_an_untouched_page_are_no_use() {
+        let sessions = Sessions::new(1, true, 0);
+        let session = sessions.add(user("a"), None, None, 0);
+        session.note_call(IDLE_MS, u32::try_from(IDLE_MS).expect("an hour fits"));
+        assert!(!is_used(&sessions, &session, IDLE_MS + 1));
+    }
+
+    #[test]
+    fn the_tabs_of_a_browser_share_its_cookie_and_no_stranger_chooses_one() {
+        let sessions = Sessions::new(1, true, 0);
+        let first = sessions.add(user("a"), None, Some("chosen"), 0);
+        let second = sessions.add(user("b"), None, Some(&first.cookie), 0);
+        assert!(first.cookie != "chosen" && first.cookie == second.cookie);
+        sessions.log_out(&second);
+        assert!(is_used(&sessions, &first, 0) && !is_used(&sessions, &second, 0));
     }
 
     #[test]
     fn the_idlest_session_makes_room() {
         let sessions = Sessions::new(1, true, 0);
-        let cookies: Vec<_> =
-            (0..SESSIONS_MAX as Millis).map(|at| sessions.add(user("a"), None, at).0).collect();
-        assert!(sessions.find(Some(&cookies[0]), 1_000).is_some());
-        sessions.add(user("a"), None, 1_000);
-        assert!(sessions.find(Some(&cookies[0]), 1_000).is_some());
-        assert!(sessions.find(Some(&cookies[1]), 1_000).is_none());
+        let opened: Vec<_> =
+            (0..SESSIONS_MAX as Millis).map(|at| sessions.add(user("a"), None, None, at)).collect();
+        assert!(is_used(&sessions, &opened[0], 1_000));
+        sessions.add(user("a"), None, None, 1_000);
+        assert!(is_used(&sessions, &opened[0], 1_000));
+        assert!(!is_used(&sessions, &opened[1], 1_000));
     }
 
     #[test]
     fn a_user_with_many_sessions_ends_none_of_another() {
         let sessions = Sessions::new(1, true, 0);
-        let (cookie, _) = sessions.add(user("quiet"), None, 0);
-        (0..2 * SESSIONS_MAX).for_each(|_| drop(sessions.add(user("busy"), None, 1)));
-        assert!(sessions.find(Some(&cookie), 2).is_some());
+        let quiet = sessions.add(user("quiet"), None, None, 0);
+        (0..2 * SESSIONS_MAX).for_each(|_| drop(sessions.add(user("busy"), None, None, 1)));
+        assert!(is_used(&sessions, &quiet, 2));
     }
 
     #[test]
     fn where_nobody_logs_in_all_share_a_session() {
         let sessions = Sessions::new(1, false, 0);
-        let token = |now_ms| sessions.find(None, now_ms).map(|one| one.token.clone());
+        let token = |now_ms| sessions.find(None, None, now_ms).map(|one| one.token.clone());
         assert!(token(0).is_some());
         assert_eq!(token(0), token(10 * LIFETIME_MS));
     }

@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::fault::Fault;
+use super::lacks::Lacks;
 use vltava_client::admin::quotas::{self, Quota};
 use vltava_client::{Cluster, tenants};
+use vltava_protocol::principal::user_name;
 use vltava_protocol::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 
 /// The time that each broker has to answer.
@@ -17,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Returns each broker's figures of the tenants that the user may see, as `vltava tenants --json`
 /// does. `missing` has the reason for each broker without figures.
-pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
+pub(super) async fn list(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
     let mut brokers = BTreeMap::new();
     let mut missing = BTreeMap::new();
     for id in cluster.node_ids().await? {
@@ -33,6 +35,10 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
                 missing.insert(id, "it does not answer".to_owned());
             }
         }
+    }
+
+    for (id, why) in &missing {
+        lacks.add(format!("The tenants' figures of broker {id} are missing: {why}."));
     }
     Ok(json!({"brokers": brokers, "missing": missing}))
 }
@@ -54,10 +60,40 @@ pub(super) struct QuotaChange {
     entity: BTreeMap<String, Option<String>>,
     /// The new values. None removes a quota.
     values: BTreeMap<String, Option<f64>>,
+    /// The entity's quotas as the user has seen them. They are empty for an entity that is added.
+    #[serde(default)]
+    seen: BTreeMap<String, f64>,
 }
 
-/// Sets or removes quotas of one entity.
-pub(super) async fn alter_quota(cluster: &mut Cluster, asked: QuotaChange) -> Result<Value, Fault> {
+/// Whether these are the same quotas. JSON may have changed the last digit of a number.
+fn are_same(present: &[(String, f64)], seen: &BTreeMap<String, f64>) -> bool {
+    let is_seen = |(key, value): &(String, f64)| {
+        seen.get(key).is_some_and(|seen| (seen - value).abs() <= value.abs() * 1e-12)
+    };
+    present.len() == seen.len() && present.iter().all(is_seen)
+}
+
+/// Sets or removes quotas of one entity, unless it has other quotas than the user has seen.
+pub(super) async fn alter_quota(
+    cluster: &mut Cluster,
+    mut asked: QuotaChange,
+) -> Result<Value, Fault> {
+    let is_added = asked.seen.is_empty();
+    if is_added && let Some(Some(user)) = asked.entity.get_mut("user") {
+        *user = user_name(user).to_owned();
+    }
+
+    let all = quotas::describe(cluster, &DescribeClientQuotasRequest::default()).await?;
+    let own =
+        all.into_iter().find(|quota| BTreeMap::from_iter(quota.entity.clone()) == asked.entity);
+    if !are_same(&own.map(|quota| quota.values).unwrap_or_default(), &asked.seen) {
+        return Err(Fault::changed(if is_added {
+            "This name has quotas already: use Change in its row."
+        } else {
+            "These quotas were changed meanwhile."
+        }));
+    }
+
     let change =
         Quota { entity: Vec::from_iter(asked.entity), values: Vec::from_iter(asked.values) };
     cluster.call(&quotas::alter_request([change])).await?;

@@ -6,26 +6,36 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::lacks::Lacks;
 use vltava_client::Cluster;
 use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::topics;
 use vltava_client::offsets::{EARLIEST, LATEST};
-use vltava_protocol::types::{Millis, Offset, TopicPartition};
+use vltava_protocol::types::{Millis, NodeId, Offset, TopicPartition};
+use vltava_protocol::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_protocol::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 
 /// How long a change may take, in ms.
 pub(super) const CHANGE_MS: i32 = 10_000;
 /// The isolation level read_uncommitted: records of open transactions count too.
-pub(super) const UNCOMMITTED: i8 = 0;
+const UNCOMMITTED: i8 = 0;
 
 #[derive(Deserialize)]
 pub(super) struct Named {
     pub(super) topic: String,
 }
 
+/// The topic that a user has seen. Another topic may have got its name since.
+#[derive(Deserialize)]
+pub(super) struct Seen {
+    topic: String,
+    id: String,
+}
+
 #[derive(Deserialize)]
 pub(super) struct Extended {
     topic: String,
+    id: Option<String>,
     partitions: i32,
 }
 
@@ -66,18 +76,62 @@ pub(super) async fn find_topic(
     Ok(topics::find(cluster, name).await?)
 }
 
-/// Returns the partitions' offsets at `time`, which may be `EARLIEST` or `LATEST`. Partitions that
-/// cannot be read are left out.
+/// Looks up the topic of a change. Fails if it is not the one with the `id` that the user has seen.
+pub(super) async fn find_same_topic(
+    cluster: &mut Cluster,
+    name: &str,
+    id: Option<&str>,
+) -> Result<MetadataResponseTopic, Fault> {
+    let topic = find_topic(cluster, name).await?;
+    if id.is_some_and(|id| id != topic.topic_id.to_string()) {
+        return Err(Fault::changed(format!("{name} was deleted and created anew meanwhile.")));
+    }
+    Ok(topic)
+}
+
+/// Returns the partitions' offsets at `time`, which may be `EARLIEST` or `LATEST`. The partitions
+/// that cannot be read go to `lacks`.
 pub(super) async fn offsets(
     cluster: &mut Cluster,
     places: impl Iterator<Item = TopicPartition>,
     time: Millis,
-) -> Result<BTreeMap<TopicPartition, Offset>, Fault> {
-    Ok(known_offsets(cluster, places, time, UNCOMMITTED).await?)
+    lacks: &mut Lacks,
+) -> BTreeMap<TopicPartition, Offset> {
+    offsets_at_level(cluster, places, time, UNCOMMITTED, lacks).await
+}
+
+/// As [`offsets`], for readers with an isolation `level`.
+pub(super) async fn offsets_at_level(
+    cluster: &mut Cluster,
+    places: impl Iterator<Item = TopicPartition>,
+    time: Millis,
+    level: i8,
+    lacks: &mut Lacks,
+) -> BTreeMap<TopicPartition, Offset> {
+    let mut by_leader: BTreeMap<Option<NodeId>, Vec<TopicPartition>> = BTreeMap::new();
+    for place in places {
+        // A partition that does not exist is not missing.
+        if cluster.has(&place) {
+            by_leader.entry(cluster.leader(&place.topic, place.partition)).or_default().push(place);
+        }
+    }
+
+    // Each leader is asked by itself, so that its failure costs only its own partitions.
+    let mut found = BTreeMap::new();
+    for places in by_leader.into_values() {
+        let known = known_offsets(cluster, places.clone(), time, level).await.unwrap_or_default();
+        lacks.add_partitions(places.into_iter().filter(|place| !known.contains_key(place)));
+        found.extend(known);
+    }
+    found
 }
 
 /// Describes a topic, with the leader, the replicas and the offsets of each partition.
-pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
+pub(super) async fn describe(
+    cluster: &mut Cluster,
+    asked: &Named,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
     let topic = find_topic(cluster, &asked.topic).await?;
     let places = || {
         topic
@@ -85,8 +139,8 @@ pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Val
             .iter()
             .map(|partition| TopicPartition::new(&asked.topic, partition.partition_index))
     };
-    let begins = offsets(cluster, places(), EARLIEST).await?;
-    let ends = offsets(cluster, places(), LATEST).await?;
+    let begins = offsets(cluster, places(), EARLIEST, lacks).await;
+    let ends = offsets(cluster, places(), LATEST, lacks).await;
 
     let partitions = places().zip(&topic.partitions).map(|(place, partition)| {
         json!({
@@ -114,12 +168,18 @@ pub(super) async fn create(cluster: &mut Cluster, asked: Created) -> Result<Valu
     Ok(json!({}))
 }
 
-pub(super) async fn delete(cluster: &mut Cluster, asked: Named) -> Result<Value, Fault> {
-    topics::delete(cluster, vec![asked.topic], CHANGE_MS).await?;
+/// Deletes a topic by its id, so that not even a topic that is created in this moment is hit.
+pub(super) async fn delete(cluster: &mut Cluster, asked: &Seen) -> Result<Value, Fault> {
+    let topic_id = find_same_topic(cluster, &asked.topic, Some(&asked.id)).await?.topic_id;
+    let topics = vec![DeleteTopicState { name: None, topic_id, ..Default::default() }];
+    cluster
+        .call(&DeleteTopicsRequest { topics, timeout_ms: CHANGE_MS, ..Default::default() })
+        .await?;
     Ok(json!({}))
 }
 
 pub(super) async fn extend(cluster: &mut Cluster, asked: Extended) -> Result<Value, Fault> {
+    find_same_topic(cluster, &asked.topic, asked.id.as_deref()).await?;
     topics::add_partitions(cluster, [(asked.topic, None)], asked.partitions, CHANGE_MS).await?;
     Ok(json!({}))
 }

@@ -11,13 +11,14 @@ use tokio::time::Instant;
 
 use super::fault::Fault;
 use super::groups::topic_name;
-use super::topics::{UNCOMMITTED, find_topic};
+use super::lacks::Lacks;
+use super::topics::{find_topic, offsets, offsets_at_level};
 use vltava_client::Cluster;
-use vltava_client::admin::partitions::known_offsets;
 use vltava_client::admin::transactions;
 use vltava_client::cluster::CoordinatorKind;
 use vltava_client::offsets::{EARLIEST, LATEST};
 use vltava_operations::why::{TRANSACTION_USUAL_MS, sees_all_transactions};
+use vltava_protocol::extensions::tag;
 use vltava_protocol::types::{
     Millis, NodeId, Offset, PartitionId, TRANSACTION_TIMEOUT_MAX_MS, TopicPartition,
 };
@@ -73,8 +74,18 @@ fn hangs(transaction: &Open, owner: Option<&TransactionState>, now: Millis) -> b
 /// Lists the open transactions, each with its age, whether it `hangs` because no coordinator will
 /// end it, and whether it `isLong`: open for `TRANSACTION_USUAL_MS` or more. `unchecked` counts the
 /// partitions that have no leader, or that the search has not reached in time.
-pub(super) async fn list(cluster: &mut Cluster, now: Millis) -> Result<Value, Fault> {
-    let Candidates { by_leader, unchecked } = find_held_back(cluster).await?;
+pub(super) async fn list(
+    cluster: &mut Cluster,
+    now: Millis,
+    lacks: &mut Lacks,
+) -> Result<Value, Fault> {
+    let Candidates { by_leader, unchecked } = find_held_back(cluster, lacks).await?;
+    if unchecked > 0 {
+        lacks.add(format!(
+            "Partitions that were not checked, because no leader answers or the search took too long: \
+             {unchecked}. To search one topic, run `vltava transactions find-hanging --topic NAME`."
+        ));
+    }
     let open = find_open(cluster, &by_leader).await?;
     if open.is_empty() {
         return Ok(json!({"open": [], "unchecked": unchecked}));
@@ -121,7 +132,7 @@ struct Candidates {
 /// A broker describes producers one partition at a time, which is too slow for all partitions of a
 /// large cluster. So this leaves out the partitions in which `read_committed` consumers can read to
 /// the end, unless all their records have been deleted.
-async fn find_held_back(cluster: &mut Cluster) -> Result<Candidates, Fault> {
+async fn find_held_back(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Candidates, Fault> {
     let began = Instant::now();
     let mut unchecked = 0;
     let mut led_partitions = Vec::new();
@@ -139,25 +150,26 @@ async fn find_held_back(cluster: &mut Cluster) -> Result<Candidates, Fault> {
         if began.elapsed() >= SEARCH_MAX {
             break;
         }
-        unchecked -= batch.len();
 
-        let places: Vec<_> = batch.iter().map(|(place, _)| place.clone()).collect();
+        let places = batch.iter().map(|(place, _)| place.clone());
         // A broker knows the end of an idle log, but must open the log for the other two offsets.
         // So those are asked only of the partitions that have ever had a record.
-        let ends = known_offsets(cluster, places, LATEST, UNCOMMITTED).await?;
+        let ends = offsets(cluster, places, LATEST, lacks).await;
+        unchecked = unchecked.saturating_sub(ends.len());
         let written: Vec<_> =
             ends.iter().filter(|(_, end)| **end > 0).map(|(place, _)| place.clone()).collect();
-        let stable_ends = known_offsets(cluster, written.clone(), LATEST, COMMITTED).await?;
-        let starts = known_offsets(cluster, written, EARLIEST, UNCOMMITTED).await?;
+        let stable_ends =
+            offsets_at_level(cluster, written.iter().cloned(), LATEST, COMMITTED, lacks).await;
+        let starts = offsets(cluster, written.into_iter(), EARLIEST, lacks).await;
 
         for (place, leader) in batch {
+            let Some(end) = ends.get(place) else { continue };
             // The stable end is read later than the end, so it may be the higher one.
-            let is_stable = ends.get(place).is_some_and(|end| {
-                *end == 0 || stable_ends.get(place).is_some_and(|stable_end| stable_end >= end)
-            });
+            let is_stable =
+                *end == 0 || stable_ends.get(place).is_some_and(|stable_end| stable_end >= end);
             // The last stable offset is never below the log's start. So in an emptied partition it
             // equals the end, even while a transaction is open.
-            let is_emptied = starts.get(place).is_some_and(|start| ends.get(place) <= Some(start));
+            let is_emptied = starts.get(place).is_some_and(|start| end <= start);
             if !is_stable || is_emptied {
                 held_back.entry(*leader).or_default().push(place.clone());
             }
@@ -200,7 +212,7 @@ async fn find_open(
 /// Has the coordinator abort a transaction that has been open for long, in all of its partitions.
 pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Result<Value, Fault> {
     // Check again, since the page may be stale, and the producer at work on its next transaction.
-    let listed = list(cluster, now).await?;
+    let listed = list(cluster, now, &mut Lacks::default()).await?;
     let mut rows = listed["open"].as_array().into_iter().flatten();
     let row = rows.find(|row| row["isLong"] == true && is_row_of(row, asked));
     let id = row
@@ -208,7 +220,7 @@ pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Res
         .ok_or_else(|| Fault::wrong("This transaction has ended, or has only just begun."))?;
 
     // Initializing a producer with this id fences the old one, and aborts its transaction.
-    let request = InitProducerIdRequest {
+    let mut request = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
         // No transaction follows, and every broker accepts this timeout.
         transaction_timeout_ms: 1,
@@ -216,6 +228,7 @@ pub(super) async fn end(cluster: &mut Cluster, asked: &Open, now: Millis) -> Res
         producer_epoch: -1,
         ..Default::default()
     };
+    request.unknown_tags.push(tag::BY_ADMIN, &[]);
     cluster
         .ask_coordinator(CoordinatorKind::Transaction, id, &request, |response| response.error_code)
         .await?;
@@ -236,7 +249,7 @@ pub(super) async fn abort(
 ) -> Result<Value, Fault> {
     find_topic(cluster, &asked.topic).await?;
     // Check again, since the page may be stale: a marker would end the producer's next transaction.
-    let listed = list(cluster, now).await?;
+    let listed = list(cluster, now, &mut Lacks::default()).await?;
     let mut rows = listed["open"].as_array().into_iter().flatten();
     let still_hangs = rows.any(|row| row["hangs"] == true && is_row_of(row, asked));
     if !still_hangs {

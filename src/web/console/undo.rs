@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use super::lacks::Lacks;
 use vltava_client::Cluster;
 use vltava_operations::undo::{Names, Plan, Survey};
 use vltava_security::vocabulary::in_words;
@@ -17,8 +18,15 @@ pub(super) struct Asked {
     confirmed: Option<Value>,
 }
 
-pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
-    Ok(Survey::take(cluster, None).await?.to_json())
+pub(super) async fn list(cluster: &mut Cluster, lacks: &mut Lacks) -> Result<Value, Fault> {
+    let survey = Survey::take(cluster, None).await?;
+    for gap in &survey.gaps {
+        lacks.add(format!("Some acts may be missing: {gap}."));
+    }
+    let mut listed = survey.to_json();
+    listed["notes"] =
+        survey.notes().into_iter().filter(|note| !survey.gaps.contains(note)).collect();
+    Ok(listed)
 }
 
 /// Undoes a destructive act, such as the deletion of a topic, in two calls. The first returns the
@@ -37,8 +45,11 @@ pub(super) async fn undo(cluster: &mut Cluster, asked: &Asked) -> Result<Value, 
     let mut steps =
         Vec::from_iter(plan.lines.iter().cloned().chain(plan.acls().iter().map(in_words)));
     let shown = |steps: &[String]| json!({"steps": steps, "warnings": plan.doubts});
-    let is_confirmed = asked.confirmed == Some(shown(&steps));
+    let is_confirmed = asked.confirmed.is_some();
     if is_confirmed {
+        if asked.confirmed != Some(shown(&steps)) {
+            return Err(Fault::changed("The plan is no longer the one that you have seen."));
+        }
         steps.extend(plan.execute(cluster).await?);
     }
     Ok(json!({"plan": shown(&steps), "done": is_confirmed}))

@@ -1,8 +1,8 @@
 // Tables of ACLs, and the dialogs that add and delete them.
 
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
+import { action, ask } from "./dialog.js";
 import { h, link } from "./dom.js";
+import { sentence } from "./format.js";
 import { table } from "./table.js";
 
 export const RESOURCES = ["Topic", "Group", "Cluster", "TransactionalId", "DelegationToken", "User"];
@@ -33,19 +33,17 @@ export function patternName({ name, patternType }) {
 
 /** @param {Acl} acl */
 export function permission(acl) {
-  return h("span", { class: acl.permission === "Deny" ? "tag bad" : "tag good" }, acl.permission);
+  if (acl.void) return [h("span", { class: "tag faint" }, `${acl.permission}, without effect`), h("div", { class: "warn" }, sentence(acl.void))];
+  return h("span", { class: acl.permission === "Deny" ? "tag bad" : "tag good", "data-unsure": acl.permission }, acl.permission);
 }
 
 /** @param {string} value */
 const principalField = (value) => ({ name: "principal", label: "Principal", value, hint: "User:NAME, Group:NAME or Role:NAME", required: true });
 
-/**
- * @param {string} principal
- * @param {Changed} changed
- */
-async function addAcl(principal, changed) {
+/** @param {string} principal */
+function addAcl(principal) {
   const fields = [
-    { name: "permission", label: "Permission", options: ["Allow", "Deny"] },
+    { name: "permission", label: "Permission", options: ["Allow", "Deny"], hint: "Deny ends the access at once, whatever else allows it" },
     principalField(principal),
     { name: "host", label: "Host", value: "*", required: true },
     { name: "operation", label: "Operation", options: OPERATIONS },
@@ -53,18 +51,18 @@ async function addAcl(principal, changed) {
     { name: "patternType", label: "Pattern", options: ["Literal", "Prefixed"] },
     { name: "name", label: "Name", hint: "* for all. A cluster needs no name" },
   ];
-  /** @param {Texts} acl */
-  const run = (acl) => call("acl-create", { ...acl, name: acl.resourceType === "Cluster" ? CLUSTER : acl.name });
-  if (await ask({ title: "Add an ACL", fields, submit: "Add", run })) changed("The ACL is added.");
+  return ask({
+    title: "Add an ACL", fields, submit: "Add", done: "The ACL is added.",
+    run: (acl, change) => change("acl-create", { ...acl, name: acl.resourceType === "Cluster" ? CLUSTER : acl.name }),
+  });
 }
 
 /**
  * Shows the ACLs that a preset stands for, and adds them at the second press.
  * @param {string} principal
  * @param {Preset[]} presets
- * @param {Changed} changed
  */
-async function addPreset(principal, presets, changed) {
+function addPreset(principal, presets) {
   const whole = presets.filter((one) => one.isForAll).map((one) => one.name).join(", ");
   const fields = [
     principalField(principal),
@@ -74,41 +72,39 @@ async function addPreset(principal, presets, changed) {
     { name: "Group", label: "Consumer group" },
     { name: "TransactionalId", label: "Transactional id" },
   ];
-  let shown = "";
   /** @param {Texts} values */
-  function run(values) {
-    const { principal, preset, patternType, ...typed } = values;
+  function preview({ principal, preset, patternType, ...typed }) {
     const names = Object.fromEntries(Object.entries(typed).map(([kind, name]) => [kind, name.trim()]).filter(([, name]) => name));
     const { isForAll, grants } = /** @type {Preset} */ (presets.find((one) => one.name === preset));
-    const granted = grants.filter((one) => isForAll || names[one.resourceType]);
-    // The node says what is wrong with a choice that grants nothing.
-    if (granted.length === 0 || shown === JSON.stringify(values)) return call("acl-preset", { principal, preset, patternType, names });
-    shown = JSON.stringify(values);
-    const lines = granted.map(({ resourceType, operations }) =>
+    const lines = grants.filter((one) => isForAll || names[one.resourceType]).map(({ resourceType, operations }) =>
       h("li", {}, `${resourceType} ${isForAll ? "*" : patternName({ name: names[resourceType], patternType })}: ${operations.join(", ")}`));
-    return h("div", {}, h("ul", {}, lines), h("p", {}, "Press the button again to allow these."));
+    // The node says what is wrong with a choice that grants nothing.
+    return { shown: lines.length > 0 && h("ul", {}, lines), grant: { principal, preset, patternType, names } };
   }
-  if (await ask({ title: "Add a preset", fields, submit: "Add", run })) changed("The ACLs are added.");
+  return ask({
+    title: "Add a preset", fields, submit: "Add", preview, done: "The ACLs are added.",
+    run: (_, change, { grant }) => change("acl-preset", grant),
+  });
 }
 
-/**
- * @param {Acl} acl
- * @param {Changed} changed
- */
-async function removeAcl(acl, changed) {
-  const text = `${acl.permission} ${acl.principal} from ${acl.host}: ${acl.operation} on ${acl.resourceType} ${patternName(acl)}`;
-  if (await ask({ title: "Delete the ACL", text, submit: "Delete", danger: true, run: () => call("acl-delete", acl) })) changed("The ACL is deleted.");
+/** @param {Acl} acl */
+function removeAcl(acl) {
+  const rule = `${acl.permission} ${acl.principal} from ${acl.host}: ${acl.operation} on ${acl.resourceType} ${patternName(acl)}.`;
+  const effect = acl.permission === "Deny" ? "Other ACLs may then allow this." : "This access ends at once, unless another ACL allows it.";
+  return ask({
+    title: "Delete the ACL", text: acl.void ? rule : `${rule} ${effect}`, submit: "Delete", danger: true, done: "The ACL is deleted.",
+    run: (_, change) => change("acl-delete", acl),
+  });
 }
 
 /**
  * The table of all ACLs, or of those of one `principal`.
  * @param {Acl[]} rows
  * @param {Preset[]} presets
- * @param {Changed} changed
  */
-export function aclTable(rows, presets, changed, principal = "") {
+export function aclTable(rows, presets, principal = "") {
   /** @param {Acl} acl */
-  const remove = (acl) => h("button", { onclick: () => removeAcl(acl, changed), "aria-label": `Delete the ACL of ${acl.principal}` }, "Delete");
+  const remove = (acl) => action("Delete", () => removeAcl(acl), { "aria-label": `Delete the ACL of ${acl.principal}` });
   /** @type {Column<Acl>[]} */
   const columns = [
     { title: "Principal", value: (acl) => acl.principal, show: (acl) => principalLink(acl.principal) },
@@ -120,9 +116,9 @@ export function aclTable(rows, presets, changed, principal = "") {
     { title: "", show: remove },
   ];
   const tools = [
-    h("button", { class: "right", onclick: () => addPreset(principal, presets, changed) }, "Add a preset"),
-    h("button", { class: "main", onclick: () => addAcl(principal, changed) }, "Add an ACL"),
+    action("Add a preset", () => addPreset(principal, presets), { class: "right" }),
+    action("Add an ACL", () => addAcl(principal), { class: "main" }),
   ];
   const label = principal ? `ACLs of ${principal}` : "ACLs";
-  return table({ label, columns: columns.slice(principal ? 1 : 0), rows, tools, empty: "There are no ACLs." });
+  return table({ label, columns: columns.slice(principal ? 1 : 0), rows, key: JSON.stringify, tools, empty: "There are no ACLs." });
 }

@@ -1,8 +1,8 @@
 // The actors of the node that serves this console, as `vltava status` shows them.
 
-import { call } from "./api.js";
-import { every, h, heading, later, panel } from "./dom.js";
+import { h, heading, panel, redraw } from "./dom.js";
 import { count, duration } from "./format.js";
+import { live } from "./live.js";
 
 /** @type {Texts} */
 const CLASSES = { running: "good", offline: "bad" };
@@ -28,31 +28,24 @@ function line(actor) {
  */
 function branch(actor, above) {
   const path = `${above}/${actor.name}`;
-  if (actor.children.length === 0) return h("li", {}, line(actor));
-  const list = h("ul");
-  // Thousands of partitions are drawn only when somebody looks.
-  const fill = () => list.children.length || list.append(...actor.children.map((child) => branch(child, path)));
+  if (actor.children.length === 0) return h("li", { key: path }, line(actor));
   const isOpen = opened.get(path) ?? actor.children.length <= OPEN_MAX;
   /** @param {Event & { currentTarget: HTMLDetailsElement }} event */
   const toggle = (event) => {
-    opened.set(path, event.currentTarget.open);
-    if (event.currentTarget.open) fill();
+    if (event.currentTarget.open === isOpen) return;
+    opened.set(path, !isOpen);
+    redraw(event);
   };
-  if (isOpen) fill();
-  return h("li", {}, h("details", { open: isOpen, ontoggle: toggle }, h("summary", {}, line(actor)), list));
+  // Thousands of partitions are drawn only when somebody looks.
+  const list = h("ul", {}, isOpen && actor.children.map((child) => branch(child, path)));
+  return h("li", { key: path }, h("details", { open: isOpen, ontoggle: toggle }, h("summary", {}, line(actor)), list));
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _
- * @param {AbortSignal} signal
- */
-export async function show(main, _, signal) {
-  const place = later(async () => {
-    const { node, tree } = await call("actors");
-    return [h("p", { class: "faint" }, `Node ${node}`), h("div", { class: "tree" }, h("ul", {}, branch(tree, "")))];
-  });
-  main.append(heading("Actors", { text: "The internal tasks of the node that serves this console." }), panel("", place));
-  every(5000, signal, place.refresh);
-  return place.ready;
+/** @param {Answers["actors"]} answer */
+function all({ node, tree }) {
+  return [h("p", { class: "faint" }, `Node ${node}`), h("div", { class: "tree" }, h("ul", {}, branch(tree, "")))];
+}
+
+export function show() {
+  return [heading("Actors", { text: "The internal tasks of the node that serves this console." }), panel("", live("actors", {}, all))];
 }

@@ -1,8 +1,8 @@
 // Brokers with their disks, the quorum of controllers, and one broker's settings and log levels.
 
-import { call } from "./api.js";
-import { every, h, heading, later, link, panel, tabs } from "./dom.js";
+import { h, heading, link, panel, tabs } from "./dom.js";
 import { bytes, duration, number, time } from "./format.js";
+import { live } from "./live.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
 
@@ -16,8 +16,10 @@ function quorum({ quorum }) {
   /** @type {(name: string) => (one: Voter) => Voter & { role: string }} */
   const role = (name) => (one) => ({ ...one, role: one.replicaId === quorum.leaderId ? "leader" : name });
   const rows = [...quorum.currentVoters.map(role("voter")), ...quorum.observers.map(role("observer"))];
+  // The leader gives the time of its answer as its own last fetch. The browser's clock may differ.
+  const now = Math.max(...rows.map((one) => one.lastFetchTimestamp));
   /** @param {Voter} one */
-  const silence = (one) => (one.lastFetchTimestamp > 0 ? duration(Math.max(0, Date.now() - one.lastFetchTimestamp)) : "–");
+  const silence = (one) => (one.lastFetchTimestamp > 0 ? duration(now - one.lastFetchTimestamp) : "–");
   /** @type {Column<Voter & { role: string }>[]} */
   const columns = [
     { title: "Node", value: (one) => one.replicaId, number: true },
@@ -49,10 +51,9 @@ function directory({ path, error, cordoned }) {
   return [h("span", { class: "mono" }, path), " ", error && h("span", { class: "bad" }, error), cordoned && h("span", { class: "tag warn" }, "cordoned")];
 }
 
-async function disks() {
-  const { brokers } = await call("disks");
-  const failures = brokers.filter((broker) => broker.error).map(({ id, error }) => h("p", { class: "callout bad" }, `Broker ${id}: ${error}`));
-  const rows = brokers.flatMap(({ id, dirs = [] }) => dirs.map((dir) => ({ ...dir, broker: id })));
+/** @param {Answers["disks"]} answer */
+function disks({ brokers }) {
+  const rows = brokers.flatMap(({ id, dirs }) => dirs.map((dir) => ({ ...dir, broker: id })));
   /** @type {Column<LogDir & { broker: number }>[]} */
   const columns = [
     { title: "Broker", value: (dir) => dir.broker, show: (dir) => `Broker ${dir.broker}` },
@@ -61,7 +62,7 @@ async function disks() {
     { title: "Size", value: (dir) => dir.bytes, show: (dir) => bytes(dir.bytes), number: true },
     { title: "Disk", value: (dir) => dir.usable, show: freeSpace },
   ];
-  return [...failures, table({ label: "disks", columns, rows })];
+  return table({ label: "disks", columns, rows });
 }
 
 /**
@@ -70,48 +71,44 @@ async function disks() {
  */
 const DECISIONS = { waits: ["waits", "warn"], stuck: ["is stuck", "bad"], moves: ["moves", "good"], suggests: ["suggests", "warn"], did: ["earlier", "faint"] };
 
-async function healer() {
-  /** @type {Answers["healer"]} */
-  const { lines, message } = await call("healer").catch((error) => ({ message: error.message }));
-  if (!lines?.length) return h("p", { class: "faint" }, message ?? "");
+/** @param {Answers["healer"]} answer */
+function healer({ lines }) {
+  if (lines.length === 0) return h("p", { class: "faint" }, "The active controller has no healer.");
   const [state, ...rows] = lines;
   /** @type {Column<Decision>[]} */
   const columns = [
     { title: "Decision", value: (one) => one.kind, show: (one) => h("span", { class: DECISIONS[one.kind]?.[1] }, DECISIONS[one.kind]?.[0]) },
-    { title: "Subject", value: (one) => one.detail },
     { title: "Reason", value: (one) => one.reason },
+    { title: "Details", value: (one) => one.detail },
   ];
   const sentence = `${state.reason[0].toUpperCase()}${state.reason.slice(1)} (${state.detail}).`;
   return [h("p", {}, sentence), rows.length > 0 && table({ label: "decisions of the healer", columns, rows })];
 }
 
-async function all() {
-  const cluster = await call("cluster");
+/** @param {Answer<"cluster">} cluster */
+function all(cluster) {
+  /** @param {Broker} broker */
+  function state({ fenced, silent }) {
+    if (fenced || silent) return h("span", { class: "tag bad" }, fenced ? "fenced" : "does not answer");
+    // While other nodes are silent, the metadata cannot prove more.
+    return cluster.lacks?.length ? h("span", { class: "tag plain" }, "answers") : h("span", { class: "tag good" }, "serves");
+  }
   /** @type {Column<Broker>[]} */
   const columns = [
     { title: "Broker", value: (broker) => broker.id, show: (broker) => link(`Broker ${broker.id}`, "brokers", broker.id) },
     { title: "Address", value: (broker) => `${broker.host}:${broker.port}` },
     { title: "Rack", value: (broker) => broker.rack, show: (broker) => broker.rack ?? "–" },
-    { title: "State", value: (broker) => (broker.fenced ? "fenced" : "serves"),
-      show: (broker) => h("span", { class: broker.fenced ? "tag bad" : "tag good" }, broker.fenced ? "fenced" : "serves") },
+    { title: "State", value: (broker) => state(broker).textContent, show: state },
   ];
   return [panel("", table({ label: "brokers", columns, rows: cluster.brokers })), panel("Quorum", quorum(cluster))];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} path
- * @param {AbortSignal} signal
- */
-export async function show(main, [id, tab = "settings"], signal) {
+/** @param {string[]} path */
+export function show([id, tab = "settings"]) {
   if (id) {
-    main.append(heading(`Broker ${id}`, { above: link("Brokers", "brokers") }), tabs(TABS, tab, "brokers", id));
-    const place = later(() => settings(tab === "loggers" ? "loggers" : "broker", id));
-    main.append(panel("", place));
-    return place.ready;
+    return [heading(`Broker ${id}`, { above: link("Brokers", "brokers") }), tabs(TABS, tab, "brokers", id),
+      panel("", settings(tab === "loggers" ? "loggers" : "broker", id))];
   }
-  const places = [later(all), later(disks), later(healer)];
-  main.append(heading("Brokers", { text: "The nodes of the cluster, and their disks." }), places[0], panel("Disks", places[1]), panel("Healer", places[2]));
-  every(10_000, signal, () => places.forEach((place) => place.refresh()));
-  return Promise.all(places.map((place) => place.ready));
+  return [heading("Brokers", { text: "The nodes of the cluster, and their disks." }),
+    live("cluster", {}, all), panel("Disks", live("disks", {}, disks)), panel("Healer", live("healer", {}, healer))];
 }

@@ -1,8 +1,8 @@
 // The captures of PostgreSQL databases, and how far each is behind.
 
-import { call } from "./api.js";
-import { every, h, heading, later, panel, withCode } from "./dom.js";
+import { h, heading, panel, withCode } from "./dom.js";
 import { bytes } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
 
 /** @param {Capture} capture */
@@ -28,26 +28,18 @@ const COLUMNS = [
   { title: "Kept log", value: (one) => one.report?.keptBytes, show: keptLog, number: true },
 ];
 
-async function list() {
-  const rows = await call("captures");
+/** @param {Answers["captures"]} answer */
+function list({ captures: rows }) {
   const problems = rows.flatMap((one) => one.problems);
   const lines = problems.map(({ severity, text }) => {
     const style = severity === "notice" ? "callout warn" : "callout bad";
     return h("p", { class: style }, withCode(text));
   });
   const empty = "There are no captures. The command vltava captures --create makes one.";
-  return h("div", {}, ...lines, table({ label: "captures", columns: COLUMNS, rows, empty }));
+  return [lines, table({ label: "captures", columns: COLUMNS, rows, empty })];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
-  const place = later(list);
-  every(5_000, signal, place.refresh);
+export function show() {
   const text = "The PostgreSQL databases whose changes the brokers write to topics.";
-  main.append(heading("Captures", { text }), panel("", place));
-  return place.ready;
+  return [heading("Captures", { text }), panel("", live("captures", {}, list))];
 }

@@ -2,6 +2,7 @@
 
 import { h, svg } from "./dom.js";
 import { short, time } from "./format.js";
+import { still } from "./patch.js";
 
 /** The size of a drawing and its margins, in pixels. */
 const HEIGHT = 140;
@@ -111,10 +112,23 @@ function nearest(points, at) {
 }
 
 /**
- * A panel with a chart, whose heading has the latest values. `room` is the panel's width in pixels.
+ * A panel with a chart, whose heading has the latest values.
  * @param {Chart} options
  */
-export function chart({ title, lines, unit = "", format = short, unitStep = 1000, firstColour = 0, room }) {
+export function chart(options) {
+  const key = JSON.stringify([options.title, options.lines, window.innerWidth]);
+  // The panel is on the page by the time that it is filled, so its width is known.
+  /** @type {HTMLElement} */
+  const panel = still("section", { class: "panel plot", key }, () => content(options, panel.offsetWidth));
+  return panel;
+}
+
+/**
+ * @param {Chart} options
+ * @param {number} room the panel's width in pixels
+ * @returns {Child}
+ */
+function content({ title, lines, unit = "", format = short, unitStep = 1000, firstColour = 0 }, room) {
   const scale = makeScale(lines, Math.max(room - PANEL_EDGES, WIDTH_MIN), unitStep);
   const colour = (/** @type {number} */ index) => `colour-${(firstColour + index) % COLOURS}`;
   const legend = h("span", { class: "legend" });
@@ -158,5 +172,5 @@ export function chart({ title, lines, unit = "", format = short, unitStep = 1000
   };
   const curves = lines.map((line, index) => svg("g", { class: colour(index) }, curve(line.points, scale)));
   const drawing = svg("svg", attributes, axes(scale, format), curves, cursor);
-  return h("section", { class: "panel plot" }, h("h2", {}, title, legend), drawing);
+  return [h("h2", {}, title, legend), drawing];
 }

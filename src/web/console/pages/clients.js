@@ -1,8 +1,8 @@
 // The cluster's clients and what each costs; with a topic in the address, its writers and readers.
 
-import { call } from "./api.js";
-import { every, h, heading, later, link, panel } from "./dom.js";
+import { h, heading, link, panel } from "./dom.js";
 import { bytes, number, time } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
 
 /** @type {Column<Client>[]} */
@@ -29,27 +29,22 @@ const USES = [
   { title: "Last read", value: (one) => one.lastRead, show: (one) => (one.lastRead ? time(one.lastRead) : "") },
 ];
 
-/** @param {string | undefined} topic */
-async function list(topic) {
-  const { clients, since, unknownBrokers } = await call("clients", { topic });
-  const missing = Object.entries(unknownBrokers).map(([id, why]) => h("p", { class: "callout bad" }, `The clients of broker ${id} are missing: ${why}`));
+/**
+ * @param {string | undefined} topic
+ * @param {Answers["clients"]} answer
+ */
+function list(topic, { clients, since }) {
   const columns = [...WHO, ...(topic ? USES : COSTS)];
   const text = topic ? `Uses before ${time(since)} may be missing.` : "Thread is the brokers' work for a client, in percent of one thread.";
-  const rows = table({ label: topic ? "clients of the topic" : "clients", columns, rows: clients, sort: topic ? 5 : 8, down: true, empty: "No client is known." });
-  return h("div", {}, ...missing, h("p", { class: "faint" }, text), rows);
+  const key = (/** @type {Client} */ one) => `${one.user} ${one.clientId} ${one.address}`;
+  const label = topic ? "clients of the topic" : "clients";
+  return [h("p", { class: "faint" }, text), table({ label, columns, rows: clients, key, sort: topic ? 5 : 8, down: true, empty: "No client is known." })];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} path
- * @param {AbortSignal} signal
- */
-export async function show(main, [topic], signal) {
-  const place = later(() => list(topic));
-  every(10_000, signal, place.refresh);
+/** @param {string[]} path */
+export function show([topic]) {
   const title = topic
     ? heading(`Clients of ${topic}`, { above: link(topic, "topics", topic) })
     : heading("Clients", { text: "Who is connected, and what each client costs." });
-  main.append(title, panel("", place));
-  return place.ready;
+  return [title, panel("", live("clients", { topic }, (answer) => list(topic, answer)))];
 }

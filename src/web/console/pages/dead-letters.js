@@ -1,10 +1,11 @@
 // The dead letters of share groups: choose some, preview them, and send their records back, as `vltava dead-letters` does.
 
-import { call } from "./api.js";
-import { details } from "./details.js";
-import { ask } from "./dialog.js";
-import { fault, h, heading, keptInAddress, later, link, panel } from "./dom.js";
-import { count, number, time, ZONE } from "./format.js";
+import { call, changer } from "./api.js";
+import { action, ask } from "./dialog.js";
+import { fault, h, heading, keptInAddress, link, panel } from "./dom.js";
+import { count, number, preview as inOneLine, time, ZONE } from "./format.js";
+import { composed, live } from "./live.js";
+import { entry } from "./samples.js";
 import { table } from "./table.js";
 import { moment } from "./typed.js";
 
@@ -37,13 +38,23 @@ const SAMPLE_COLUMNS = [
   { title: `Given up (${ZONE})`, value: (letter) => letter.timestamp, show: (letter) => time(letter.timestamp).slice(0, 19), number: true },
   { title: "Group", value: (letter) => letter.group, show: (letter) => h("span", { title: letter.reason }, letter.group) },
   { title: "State", value: (letter) => OUTCOMES[letter.outcome].name, show: (letter) => outcomeTag(letter.outcome) },
-  { title: "Key", value: (letter) => letter.key, show: (letter) => h("span", { class: "mono" }, letter.key ?? "–") },
-  { title: "Value", value: (letter) => letter.value, show: (letter) => h("span", { class: "mono" }, letter.value ?? "–") },
+  { title: "Key", value: (letter) => textOf(letter, "key"), show: (letter) => h("span", { class: "mono" }, textOf(letter, "key")) },
+  { title: "Value", value: (letter) => textOf(letter, "value"), show: (letter) => h("span", { class: "mono" }, textOf(letter, "value")) },
 ];
+
+/**
+ * The key or the value of a letter's record, decoded if it has a schema.
+ * @param {LetterSample} letter
+ * @param {PieceName} name
+ */
+function textOf(letter, name) {
+  const decoded = letter.decoded?.[name]?.schema;
+  return decoded?.data ? inOneLine(decoded, "auto") : letter[name] ?? "–";
+}
 
 /** @param {string} outcome */
 function outcomeTag(outcome) {
-  return h("span", { class: `tag ${OUTCOMES[outcome].colour}` }, OUTCOMES[outcome].name);
+  return h("span", { class: `tag ${OUTCOMES[outcome].colour}`, "data-unsure": OUTCOMES[outcome].name }, OUTCOMES[outcome].name);
 }
 
 /** The sum of the reports of several steps. */
@@ -64,8 +75,37 @@ class Total {
    */
   failure = null;
 
-  /** @param {LetterReport} report */
-  add(report) {
+  /**
+   * The records that a preview has counted.
+   * @type {Set<string>}
+   */
+  counted = new Set();
+
+  /**
+   * Moves the letters whose records an earlier step has counted from "ready" to "duplicate". When letters are sent, the
+   * queue's receipts do that.
+   * @param {LetterReport} report
+   * @param {Record<string, string[]>} ready the records of this step, by topic: `PARTITION@OFFSET CHECKSUM`
+   */
+  holdBackCounted(report, ready) {
+    for (const [topic, ids] of Object.entries(ready)) {
+      for (const record of ids.map((id) => `${topic}-${id}`)) {
+        if (!this.counted.has(record)) {
+          this.counted.add(record);
+          continue;
+        }
+        report.outcomes.ready -= 1;
+        report.outcomes.duplicate = (report.outcomes.duplicate ?? 0) + 1;
+        report.topics[topic] -= 1;
+        const sample = report.samples.find((letter) => letter.outcome === "ready" && record.startsWith(`${letter.origin} `));
+        if (sample) sample.outcome = "duplicate";
+      }
+    }
+  }
+
+  /** @param {Answers["dead-letter-step"]} step */
+  add({ report, ready }) {
+    this.holdBackCounted(report, ready);
     for (const [outcome, letters] of Object.entries(report.outcomes)) this.outcomes.set(outcome, (this.outcomes.get(outcome) ?? 0) + letters);
     for (const [topic, records] of Object.entries(report.topics)) this.topics.set(topic, (this.topics.get(topic) ?? 0) + records);
     this.withoutHeaders += report.withoutHeaders;
@@ -88,14 +128,15 @@ class Total {
  */
 async function walk(order, spans, progress, signal) {
   const total = new Total();
+  const change = changer();
   progress.max = spans.reduce((sum, span) => sum + Number(span.end) - Number(span.next), 0) || 1;
   progress.value = 0;
   try {
     for (let span of spans) {
       while (span.next < span.end) {
         if (signal.aborted) throw new Error("Stopped before the end of the queue.");
-        const answer = await call("dead-letter-step", { order, span });
-        total.add(answer.report);
+        const answer = await (order.mode === "send" ? change("dead-letter-step", { order, span }) : call("dead-letter-step", { order, span }));
+        total.add(answer);
         if (answer.failure) throw new Error(answer.failure);
         progress.value += Number(answer.span.next) - Number(span.next);
         span = answer.span;
@@ -138,9 +179,8 @@ function describe(total) {
  * The form that chooses letters, and a function that reads its filter.
  * @param {(event: Event) => void} onsubmit
  * @param {Action} oninput
- * @param {AbortSignal} signal
  */
-function filterForm(onsubmit, oninput, signal) {
+function filterForm(onsubmit, oninput) {
   const controls = {
     topic: h("input", { name: "topic", placeholder: "any" }),
     group: h("input", { name: "group", placeholder: "any" }),
@@ -148,7 +188,7 @@ function filterForm(onsubmit, oninput, signal) {
     since: h("input", { name: "since", type: "datetime-local" }),
     until: h("input", { name: "until", type: "datetime-local" }),
   };
-  const keep = keptInAddress(controls, signal);
+  const keep = keptInAddress(controls);
   // This choice is not kept in the address, so that a shared link cannot double records.
   const again = h("select", { name: "again" }, AGAIN.map(([value, title]) => h("option", { value }, title)));
 
@@ -187,17 +227,15 @@ function confirmSending(preview) {
 
 /**
  * The page of one queue. Only what the last preview has covered can be sent: its filter, and the letters of that time.
- * @param {HTMLElement} main
  * @param {string} queue
  * @param {AbortSignal} signal
  */
-async function showQueue(main, queue, signal) {
-  const { form, readFilter } = filterForm(submit, withdrawOffer, signal);
+function showQueue(queue, signal) {
+  const { form, readFilter } = filterForm(submit, withdrawOffer);
   const offer = h("span", { class: "right" });
   const result = h("div", { role: "status" });
   form.lastElementChild?.append(offer);
   const actions = link("All records of the queue", "topics", queue);
-  main.append(heading(queue, { above: link("Dead letters", "dead-letters"), actions }), panel("", form), result);
 
   /** Stops the preview or the sending that is going on. */
   let work = new AbortController();
@@ -222,7 +260,7 @@ async function showQueue(main, queue, signal) {
     result.replaceChildren(h("div", { class: "panel bar" }, activity, progress, stop));
 
     const total = await walk(order, spans, progress, work.signal);
-    result.replaceChildren(h("div", {}, describe(total)));
+    result.replaceChildren(composed(() => describe(total)));
     return total;
   }
 
@@ -250,7 +288,7 @@ async function showQueue(main, queue, signal) {
     async function send() {
       if (await confirmSending(total)) await alone(() => run({ queue, filter, mode: "send" }, spans));
     }
-    offer.append(h("button", { type: "button", class: "main", onclick: send }, `Send ${count(ready, "record")} back`));
+    offer.append(action(`Send ${count(ready, "record")} back`, send, { class: "main" }));
   }
 
   /** @param {Event} event */
@@ -259,33 +297,35 @@ async function showQueue(main, queue, signal) {
     alone(preview);
   }
 
-  await alone(preview);
-}
-
-async function listQueues() {
-  const { queues, prefix } = await call("dead-letter-queues");
-  const more = details("topic-details", () => shown.update(queues));
-  /** @type {Column<string>[]} */
-  const columns = [
-    { title: "Queue", value: (queue) => queue, show: (queue) => link(queue, "dead-letters", queue) },
-    { title: "Letters, sent back or not", show: (queue) => number(more.of(queue)?.records), number: true },
-  ];
-  const empty = `There are no queues that you may see. A queue is a topic whose name begins with "${prefix}", `
-    + "and that has errors.deadletterqueue.group.enable=true.";
-  const shown = table({ label: "dead-letter queues", columns, rows: queues, empty });
-  return shown;
+  alone(preview);
+  return [heading(queue, { above: link("Dead letters", "dead-letters"), actions }), panel("", form), result];
 }
 
 /**
- * @param {HTMLElement} main
+ * @param {Answers["dead-letter-queues"]} answer
+ * @param {Also} also
+ */
+function listQueues({ queues, prefix }, also) {
+  /** @type {Answers["topic-details"] | undefined} */
+  let details;
+  /** @param {string[]} names */
+  const onPage = (names) => (details = also("the numbers of letters", "topic-details", { names }));
+  /** @type {Column<string>[]} */
+  const columns = [
+    { title: "Queue", value: (queue) => queue, show: (queue) => link(queue, "dead-letters", queue) },
+    { title: "Letters, sent back or not", show: (queue) => number(entry(details?.rows, queue)?.records), number: true },
+  ];
+  const empty = `There are no queues that you may see. A queue is a topic whose name begins with "${prefix}", `
+    + "and that has errors.deadletterqueue.group.enable=true.";
+  return table({ label: "dead-letter queues", columns, rows: queues, onPage, empty });
+}
+
+/**
  * @param {string[]} path
  * @param {AbortSignal} signal
  */
-export async function show(main, [queue], signal) {
-  if (queue) return showQueue(main, queue, signal);
-
-  const place = later(listQueues);
+export function show([queue], signal) {
+  if (queue) return showQueue(queue, signal);
   const text = "The records that share groups have given up on. Open a queue to send them back to their topics.";
-  main.append(heading("Dead letters", { text }), panel("", place));
-  return place.ready;
+  return [heading("Dead letters", { text }), panel("", live("dead-letter-queues", {}, listQueues))];
 }

@@ -1,7 +1,9 @@
 // Makes elements. Texts become text nodes: no string is ever read as markup.
 
+import { time } from "./format.js";
+
 /**
- * An element with attributes (`on…` are listeners) and children: elements, texts, or lists of them.
+ * An element with attributes (`on…` are listeners, `key` tells it from its siblings for patch.js) and children: elements, texts, or lists of them.
  * @template {keyof HTMLElementTagNameMap} Name
  * @param {Name} name
  * @param {Attributes} attributes
@@ -33,11 +35,10 @@ function fill(element, attributes, children) {
   element.append(...children.flat(Infinity).filter(isThere));
   for (const [name, value] of Object.entries(attributes)) {
     if (!isThere(value)) continue;
-    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
-    else if (name === "value") /** @type {HTMLInputElement} */ (element).value = value;
+    if (name.startsWith("on") || name === "value" || name === "key") Reflect.set(element, name, value);
     else element.setAttribute(name, value === true ? "" : value);
   }
-  return element;
+  return Object.assign(element, { listeners: Object.keys(attributes).filter((name) => name.startsWith("on")) });
 }
 
 /**
@@ -65,59 +66,16 @@ export function note(text) {
 }
 
 /**
- * Redraws a part of the page. The focus stays on the control of the same name.
- * @param {HTMLElement} place
- * @param {Action} draw
+ * Draws the part again that has the target of `event`, after the reader has changed what it shows.
+ * @param {Event} event
  */
-export function redraw(place, draw) {
-  /** @param {Element} element */
-  const name = (element) => element.getAttribute("aria-label") ?? element.textContent;
-  const focused = place.contains(document.activeElement) && document.activeElement;
-  draw();
-  if (!focused || place.contains(focused)) return;
-  const same = [...place.querySelectorAll(focused.tagName)].find((element) => name(element) === name(focused));
-  /** @type {HTMLElement | undefined} */ (same)?.focus();
-}
-
-/**
- * A part of a page that comes when its data has come, or says why it does not.
- * @param {() => Child | Promise<Child>} make
- * @param {string} placeholder
- */
-export function later(make, placeholder = "Loading …") {
-  const place = /** @type {Later} */ (h("div", { "aria-busy": true }, h("p", { class: "faint" }, placeholder)));
-  let open = 0;
-  const show = async () => {
-    open += 1;
-    try {
-      place.replaceChildren(.../** @type {(Node | string)[]} */ ([await make()].flat().filter(Boolean)));
-    } catch (/** @type {any} */ error) {
-      place.replaceChildren(fault(error));
-    }
-    open -= 1;
-    place.removeAttribute("aria-busy");
-  };
-  place.again = show;
-  // Who has the focus in there is not interrupted, and a slow node is not asked again before it has answered.
-  place.refresh = () => open > 0 || place.contains(document.activeElement) || show();
-  place.ready = show();
-  return place;
+export function redraw(event) {
+  event.target?.dispatchEvent(new Event("redraw", { bubbles: true }));
 }
 
 /** @param {Error} error */
 export function fault(error) {
   return h("p", { class: "fault", role: "alert" }, error.message);
-}
-
-/**
- * Repeats `work` until the reader leaves the page.
- * @param {number} ms
- * @param {AbortSignal} signal
- * @param {Action} work
- */
-export function every(ms, signal, work) {
-  const timer = setInterval(() => document.hidden || work(), ms);
-  signal.addEventListener("abort", () => clearInterval(timer));
 }
 
 /**
@@ -149,7 +107,7 @@ export function withCode(text) {
  * @param {...Child} children
  */
 export function panel(title, ...children) {
-  return h("section", { class: "panel" }, title && h("h2", {}, title), ...children);
+  return h("section", { class: "panel", key: title }, title && h("h2", {}, title), ...children);
 }
 
 /**
@@ -165,22 +123,38 @@ export function tabs(known, current, ...path) {
 }
 
 /**
- * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
- * @param {Record<string, Control>} controls
- * @param {AbortSignal} signal
+ * A figure with its title.
+ * @param {Child} value
+ * @param {string} title
  */
-export function keptInAddress(controls, signal) {
+export function card(value, title) {
+  return h("div", { class: "card" }, h("strong", {}, value), h("span", {}, title));
+}
+
+/**
+ * Sets controls from the address, and returns a function that writes them there: a search can be kept as a link.
+ * A time goes there with its zone, so that the link means the same everywhere.
+ * @param {Record<string, Control>} controls
+ */
+export function keptInAddress(controls) {
+  const [path, query] = location.hash.split("?");
+  const given = new URLSearchParams(query);
+  /** @param {Control} control */
+  const isTime = (control) => control.type === "datetime-local";
   /** @type {[string, Control & { selectedIndex?: number }, string][]} */
   const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
-  const given = new URLSearchParams(location.hash.split("?")[1]);
   for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
-    control.value = /** @type {string} */ (given.get(name));
+    const text = /** @type {string} */ (given.get(name));
+    control.value = isTime(control) ? time(Date.parse(text)).slice(0, "2026-01-31 12:00:00".length) : text;
     if (control.selectedIndex === -1) control.value = usual;
   }
+
+  /** @param {Control} control */
+  const textOf = (control) => (isTime(control) ? new Date(control.value).toJSON()?.replace(".000", "") : control.value);
   return () => {
     const changed = all.filter(([, control, usual]) => control.value !== usual);
-    const query = String(new URLSearchParams(changed.map(([name, control]) => [name, control.value])));
-    if (!signal.aborted) history.replaceState(null, "", location.hash.split("?")[0] + (query && `?${query}`));
+    const query = String(new URLSearchParams(changed.map(([name, control]) => [name, textOf(control)])));
+    if (location.hash.split("?")[0] === path) history.replaceState(history.state, "", path + (query && `?${query}`));
   };
 }
 

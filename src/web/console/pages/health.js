@@ -3,10 +3,13 @@
 import { h, link, withCode } from "./dom.js";
 import { count, duration, number, sentence } from "./format.js";
 import { icon } from "./icons.js";
+import { fullestTenants } from "./tenants.js";
 
 /** A mirror that is further behind is named, as by `vltava cluster status`. */
 const LAGGING_MS = 60_000;
 const LISTED_MAX = 20;
+/** The most topics that one condition names. */
+const NAMED_MAX = 3;
 
 /**
  * Something that is wrong or unknown.
@@ -39,7 +42,7 @@ const VERDICTS = {
 const LACKS = [
   { state: "offline", level: "failing", words: "without a leader" },
   { state: "under min.insync.replicas", level: "failing", words: "with fewer replicas in sync than min.insync.replicas" },
-  { state: "under-replicated", level: "degraded", words: "with replicas that lag" },
+  { state: "under-replicated", level: "degraded", words: "with too few replicas in sync" },
 ];
 
 /** The page that tells more about a condition, by the beginning of the condition's code. */
@@ -118,13 +121,20 @@ function clusterConditions(report) {
   }
 
   for (const { state, level, words } of LACKS) {
-    /** @type {Map<string, number>} */
-    const partitionsByTopic = new Map();
-    for (const { topic } of report.findings.filter((finding) => finding.state === state)) {
-      partitionsByTopic.set(topic, (partitionsByTopic.get(topic) ?? 0) + 1);
+    // One stopped broker is one condition, however many topics it has.
+    /** @type {Map<string, string[]>} */
+    const topicsByCause = new Map();
+    for (const { topic, why } of report.findings.filter((finding) => finding.state === state)) {
+      const topics = topicsByCause.get(why) ?? [];
+      topics.push(topic);
+      topicsByCause.set(why, topics);
     }
-    for (const [topic, partitions] of partitionsByTopic) {
-      found.push({ level, words: [link(topic, "topics", topic, "partitions"), ` has ${count(partitions, "partition")} ${words}.`] });
+    for (const [why, topics] of topicsByCause) {
+      const names = [...new Set(topics)];
+      const links = names.slice(0, NAMED_MAX).map((name, at) => [at > 0 && ", ", link(name, "topics", name, "partitions")]);
+      const rest = names.length > NAMED_MAX && ` and ${count(names.length - NAMED_MAX, "more topic")}`;
+      const verb = names.length === 1 ? "has" : "have";
+      found.push({ level, words: [links, rest, ` ${verb} ${count(topics.length, "partition")} ${words}: ${why}.`] });
     }
   }
 
@@ -177,29 +187,34 @@ function listItem({ level, words, where }) {
 
 /**
  * The panel with the verdict and all conditions, the worst first.
- * @param {Health | Error} report
- * @param {{ topics: Set<string>, mirrors: Mirror[], tenants: TenantUse[] }} known
+ * @param {Health} report
+ * @param {Also} also
  */
-export function healthPanel(report, { topics, mirrors, tenants }) {
-  const isMissing = report instanceof Error;
-  /** @type {Condition[]} */
-  const reported = isMissing
-    ? [{ level: "degraded", words: `Unknown: ${report.message}` }]
-    : [...nodeConditions(report, topics), ...clusterConditions(report)];
-  const all = [...tenantConditions(tenants, isMissing ? [] : report.troubles), ...reported, ...mirrors.flatMap(mirrorConditions)];
+export function healthPanel(report, also) {
+  const topics = new Set(also("the topics", "topics")?.topics.map((topic) => topic.name));
+  const mirrors = also("the mirrors", "mirrors")?.mirrors ?? [];
+  const all = [
+    ...tenantConditions(fullestTenants(also("the tenants", "tenants")), report.troubles),
+    ...nodeConditions(report, topics),
+    ...clusterConditions(report),
+    ...mirrors.flatMap(mirrorConditions),
+  ];
   const worstFirst = Object.keys(COLOURS).flatMap((level) => all.filter((condition) => condition.level === level));
 
   // The verdict `well` allows warnings, but the headline must not call the cluster healthy above them.
-  const state = isMissing ? "unknown" : report.state;
+  const { state } = report;
   const { headline, colour } = state === "well" && all.length > 0
     ? { headline: `The cluster works, but has ${count(all.length, "warning")}.`, colour: /** @type {const} */ ("warn") }
     : VERDICTS[state] ?? VERDICTS.unknown;
 
+  // Both of these verdicts say that everything works.
+  const isPromise = state === "well" || state === "degraded";
   const rest = all.length > LISTED_MAX && h("li", { class: "faint" }, `and ${number(all.length - LISTED_MAX)} more`);
   return h("section", { class: `panel health is-${colour}` },
     h("div", { class: "verdict" },
       h("span", { class: colour }, icon(colour)),
-      h("h2", {}, headline),
-      h("span", { class: "faint" }, h("code", {}, "vltava cluster status"), ` says: ${state}`)),
+      h("h2", { "data-unsure": isPromise && VERDICTS.unknown.headline }, headline),
+      h("span", { class: "faint" }, h("code", {}, "vltava cluster status"), " ",
+        h("span", { "data-unsure": isPromise && "may tell more" }, `says: ${state}`))),
     all.length > 0 && h("ul", {}, worstFirst.slice(0, LISTED_MAX).map(listItem), rest));
 }

@@ -1,14 +1,22 @@
 // The frame of the console: who has logged in, and which page the address names.
 
-import { events, call, session } from "./api.js";
-import { fault, h, note } from "./dom.js";
+import { events, logout, QUICK_MS, session } from "./api.js";
+import { fault, h, heading, note, to } from "./dom.js";
+import { tick } from "./live.js";
 import { showLogin } from "./login.js";
-import * as samples from "./samples.js";
+import { pulse, watchPulse } from "./pulse.js";
+import { forgetSamples } from "./samples.js";
 import { hideSidebar, markCurrent, PAGES, showSidebar } from "./sidebar.js";
 import { finishSignOn } from "./sign-on.js";
+import { forgetTables } from "./table.js";
 
-const main = /** @type {HTMLElement} */ (document.getElementById("main"));
+const LOGOUT_RETRY_MS = 2000;
+
+const main = /** @type {HTMLElement} */ (document.getElementById("page"));
+/** Ends with the page that is shown. */
 let left = new AbortController();
+/** Ends with the login. */
+let exited = new AbortController();
 /**
  * Null only until the node has answered, and no page is shown before that.
  * @type {Session}
@@ -17,37 +25,64 @@ let known = /** @type {any} */ (null);
 
 /** Shows the sidebar and the page of the address, for the user who has logged in. */
 function enter() {
+  exited = new AbortController();
+  watchPulse(exited.signal);
   showSidebar(known, { search, logOut });
   return open();
-}
-
-/** Opens the search for anything, unless a dialog is open. */
-async function search() {
-  const { openSearch } = await import("./search.js");
-  if (known?.token && !document.querySelector("dialog[open]")) openSearch();
-}
-
-async function logOut() {
-  // Calls that are refused from now on do not show the form: the answer does.
-  known.token = null;
-  const answer = await call("logout").catch((error) => note(error.message));
-  const atProvider = answer?.provider && h("p", {}, "You have left the console. ",
-    h("a", { href: answer.provider }, "Log out at the identity provider too"));
-  askForLogin(atProvider);
 }
 
 /** Ends the page that is shown, with its dialogs: they would act on something that is no longer in sight. */
 function leave() {
   left.abort();
   document.querySelectorAll("dialog[open]").forEach((dialog) => /** @type {HTMLDialogElement} */ (dialog).close());
+  main.replaceChildren();
+  tick();
+}
+
+/** Takes all that the user has seen or typed off the screen, and out of memory. */
+function exit() {
+  if (known) known.token = null;
+  leave();
+  exited.abort();
+  hideSidebar();
+  forgetSamples();
+  forgetTables();
+  document.getElementById("notes")?.replaceChildren();
+  document.title = "Vltava";
+}
+
+/** Opens the search for anything, unless a dialog is open. */
+async function search() {
+  const module = await import("./search.js").catch(() => note("The search cannot be loaded: the console's node does not answer."));
+  if (known?.token && !document.querySelector("dialog[open]")) module?.openSearch();
+}
+
+/** Logs this tab out at once, and tells the node as soon as that answers. */
+async function logOut() {
+  const tellNode = logout();
+  exit();
+  history.replaceState(history.state, "", location.hash.split("?")[0] || to());
+
+  const notice = h("div");
+  const attempt = async () => {
+    try {
+      const { provider } = await tellNode();
+      const link = provider && h("a", { href: provider }, "Log out at the identity provider too");
+      notice.replaceChildren(link ? h("p", {}, "You have left the console. ", link) : "");
+    } catch (/** @type {any} */ error) {
+      if (error.code === "LOGIN") return notice.replaceChildren();
+      const text = "This tab is logged out, but the node has not confirmed that the session has ended. The tab keeps trying.";
+      notice.replaceChildren(fault(new Error(text)));
+      setTimeout(attempt, LOGOUT_RETRY_MS);
+    }
+  };
+  await attempt();
+  askForLogin(notice);
 }
 
 /** @param {Child} notice */
 function askForLogin(notice) {
-  known.token = null;
-  leave();
-  samples.stop();
-  hideSidebar();
+  exit();
   showLogin(main, known, notice, (session) => {
     known = session;
     enter();
@@ -72,27 +107,35 @@ function place() {
   return { page: PAGES.find((page) => page.path === first) ?? PAGES[0], path };
 }
 
-/** Shows that page. */
+/** Shows that page. An address that another user has left in this tab's history leads to the overview. */
 async function open() {
   leave();
-  const leaving = (left = new AbortController());
+  const { signal } = (left = new AbortController());
+  const isForeign = history.state && history.state.user !== known.user;
+  history.replaceState({ user: known.user }, "", isForeign ? to() : undefined);
+
   const { page, path } = place();
   document.title = [...path.slice(0, 1), page.title, "Vltava"].join(" · ");
   markCurrent(page);
-  try {
-    const { show } = await import(page.file);
-    if (leaving.signal.aborted) return;
-    main.replaceChildren();
-    await show(main, path, leaving.signal);
-  } catch (/** @type {any} */ error) {
-    if (!leaving.signal.aborted) main.append(fault(error));
-  }
-  if (!leaving.signal.aborted) samples.start();
+
+  const sayMissing = () => signal.aborted || main.replaceChildren(heading(page.title),
+    fault(new Error("This page cannot be loaded, because the console's node does not answer. It comes when the node is back.")));
+  const late = setTimeout(sayMissing, QUICK_MS);
+  const module = await import(page.file).catch(() => null);
+  clearTimeout(late);
+  if (signal.aborted) return;
+  if (module) return main.replaceChildren(h("div", {}, module.show(path, signal)));
+
+  // A browser does not ask again for a module that has failed.
+  sayMissing();
+  const retry = setInterval(() => pulse.isLost || session().then(() => location.reload(), () => {}), QUICK_MS);
+  signal.addEventListener("abort", () => clearInterval(retry));
 }
 
 /** @type {HTMLElement} */ (document.getElementById("skip")).addEventListener("click", () => {
-  main.tabIndex = -1;
-  main.focus();
+  const content = /** @type {HTMLElement} */ (main.parentElement);
+  content.tabIndex = -1;
+  content.focus();
 });
 
 // Ctrl+K searches the cluster. So does "/", unless the page has a search of its own.
@@ -113,6 +156,9 @@ document.addEventListener("keydown", (event) => {
 events.addEventListener("login", (/** @type {CustomEventInit} */ { detail }) =>
   known?.token && (known.login ? askForLogin(fault(detail)) : location.reload()));
 window.addEventListener("hashchange", () => known?.token && open());
+// The browser keeps a page for its button Back, also beyond a logout. So it gets an empty one, which begins anew.
+window.addEventListener("pagehide", exit);
+window.addEventListener("pageshow", (event) => event.persisted && location.reload());
 
 try {
   // The page is fetched while the node tells who has logged in. Its errors come again when it is shown.

@@ -1,9 +1,11 @@
 // The records of a topic: search, read on in both directions, watch new ones, send one.
 
-import { call } from "./api.js";
-import { every, fault, h, keptInAddress, note } from "./dom.js";
-import { ascending, count, ZONE } from "./format.js";
-import { exportAll, rows } from "./record.js";
+import { action } from "./dialog.js";
+import { h, keptInAddress, note } from "./dom.js";
+import { Feed } from "./feed.js";
+import { ascending, count, time as timeText, ZONE } from "./format.js";
+import { built, Part } from "./live.js";
+import { exportAll, placeOf, rows } from "./record.js";
 import { send } from "./send.js";
 import { integer, moment } from "./typed.js";
 
@@ -12,8 +14,16 @@ const WITHIN = [["any", "anywhere"], ["key", "in the key"], ["value", "in the va
 const AS = [["auto", "Automatic"], ["text", "Text"], ["json", "JSON"], ["hex", "Hexadecimal"]];
 /** So many records stay on a page that shows new ones. */
 const LIVE_MAX = 500;
+const LIVE_PAUSE_MS = 1000;
 /** So many partitions are read again each second for their undecided records. */
 const DECIDED_AT_ONCE = 4;
+/** @type {[title: string, isNumber?: boolean][]} */
+const TITLES = [["Partition", true], ["Offset", true], [`Time (${ZONE})`, true], ["Key"], ["Value"]];
+
+/**
+ * The answer to a search, with the direction in which it has read, and the order in which it is listed.
+ * @typedef {Answer<"messages"> & { isBackward: boolean, isNewestFirst: boolean, isLive?: boolean }} Found
+ */
 
 /**
  * @param {string} label
@@ -38,8 +48,8 @@ function byTime(a, b) {
  * Finds where a list of several partitions stops being complete. Each partition gives the same number of records, so
  * those of a busy one cover a shorter time. Returns the index of the first record that may have unlisted records
  * before it, or the list's length.
- * @param {Message[]} records in the order of the list
- * @param {number[]} unfinished the partitions that have further records in the list's direction
+ * @param {Message[]} records in the order in which they were read
+ * @param {number[]} unfinished the partitions that have further records in that direction
  */
 function completeLength(records, unfinished) {
   const lastIndexes = new Map(records.map((record, index) => [record.partition, index]));
@@ -47,27 +57,90 @@ function completeLength(records, unfinished) {
 }
 
 /**
- * Reads the oldest records again whose transactions were undecided. Returns whether one of them is decided now.
+ * Reads the oldest records again whose transactions were undecided.
+ * @param {Read} read
  * @param {string} topic
  * @param {Message[]} records
  */
-async function decide(topic, records) {
+async function decide(read, topic, records) {
   const undecided = records.filter((record) => record.transaction === "undecided").sort((a, b) => ascending(b.offset, a.offset));
   const edges = new Map(undecided.map((record) => [record.partition, record.offset]));
-  const reading = [...edges].slice(-DECIDED_AT_ONCE).map(([partition, at]) => call("messages", { topic, partition, from: "offset", at }));
+  const reading = [...edges].slice(-DECIDED_AT_ONCE).map(([partition, at]) => read("messages", { topic, partition, from: "offset", at }));
   const decided = (await Promise.all(reading)).flatMap((answer) => answer.records).filter((one) => one.transaction !== "undecided");
   const states = new Map(decided.map((one) => [`${one.partition}:${one.offset}`, one.transaction]));
   for (const record of undecided) record.transaction = states.get(`${record.partition}:${record.offset}`) ?? "undecided";
-  return undecided.some((record) => record.transaction !== "undecided");
 }
 
 /**
- * @param {string} topic
- * @param {AbortSignal} signal
+ * A feed with the newest records that match `query`. If they come faster than a page can list them, it leaves out the
+ * older ones, and says so. The records that the reader has opened stay.
+ * @param {RecordList} list
+ * @param {() => object} query
+ * @returns {Feed<Found>}
  */
-export async function messages(topic, signal) {
-  const { partitions } = await call("topic", { topic });
-  const numbers = partitions.map((one) => one.partition);
+function newest({ topic, opened }, query) {
+  /** @type {Message[]} */
+  let records = [];
+  /** @type {Edges["after"]} */
+  let edges;
+  let hasGaps = false;
+  return new Feed(async (read) => {
+    await decide(read, topic, records);
+    const answer = await read("messages", { ...query(), from: "live", edges: edges ?? {} });
+    hasGaps ||= edges !== undefined && !answer.over;
+    // A partition that is missing now goes on later where it has stopped.
+    edges = { ...edges, ...answer.after };
+    const all = [...records, ...answer.records].sort(byTime);
+    records = all.filter((record, index) => index >= all.length - LIVE_MAX || opened.has(placeOf(record)));
+
+    const gaps = hasGaps ? ["Records have come faster than they can be listed, so some are left out. Search for them without Live."] : [];
+    return { ...answer, records, unfinished: [], lacks: [...answer.lacks ?? [], ...gaps], isBackward: true, isNewestFirst: true, isLive: true };
+  }, { pauseMs: LIVE_PAUSE_MS });
+}
+
+/**
+ * The table of a search's records, with a line where it stops being complete.
+ * @param {RecordList} list
+ * @param {Found} found
+ */
+function recordTable(list, { records, unfinished, isBackward, isNewestFirst }) {
+  const asRead = [...records].sort((a, b) => (isBackward ? -1 : 1) * byTime(a, b));
+  const listed = asRead.map((record) => rows(list, record));
+  const isReversed = isBackward !== isNewestFirst;
+
+  const complete = completeLength(asRead, unfinished);
+  if (complete < records.length) {
+    const where = isReversed ? "Above this line" : "From here on";
+    const text = `${where}, records of busier partitions are left out. "${isBackward ? "Older" : "Newer"}" shows them.`;
+    listed.splice(complete, 0, [h("tr", { class: "gap" }, h("td", { colspan: 5 }, text))]);
+  }
+  if (isReversed) listed.reverse();
+
+  const head = TITLES.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
+  const none = records.length === 0 && h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here."));
+  return h("div", { class: "scroll" },
+    h("table", { class: "records", "aria-label": "records" }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, listed, none)));
+}
+
+/**
+ * How many records were found, and when.
+ * @param {Found & { receivedAt: number }} found
+ * @param {boolean} isSearch
+ */
+function summary({ records, over, skipped, isLive, receivedAt }, isSearch) {
+  const rest = over ? "" : isSearch ? ", and more to search" : ", and more";
+  const at = timeText(receivedAt).slice("2026-01-31 ".length, -".000".length);
+  return h("span", { class: "faint", role: "status" },
+    isLive ? "Shows new records as they come." : `${count(records.length, "record")}${rest}, at ${at}`,
+    skipped && h("span", { class: "warn" }, ` · Some records were not fully searched: ${skipped}`));
+}
+
+/**
+ * The form of a search, and its result.
+ * @param {string} topic
+ * @param {number[]} numbers those of the topic's partitions
+ */
+function search(topic, numbers) {
   const partition = choice("Partition", [["", "All partitions"], ...numbers.map((one) => [one, `Partition ${one}`])], begin);
   const from = choice("Begin at", FROM, chooseStart);
   const offset = h("input", { inputmode: "numeric", value: 0, "aria-label": "Offset", hidden: true, onchange: begin });
@@ -77,109 +150,88 @@ export async function messages(topic, signal) {
     title: "The field of the value, or of the key, that must be equal to the text. * stands for any text." });
   const letters = choice("Case of the field", [["exact", "Field in this case"], ["ignored", "Field in any case"]]);
   const within = choice("Where to look", WITHIN);
-  const as = choice("Show as", AS, () => show(records));
-  /** @type {HTMLInputElement} */
-  const live = h("input", { type: "checkbox", onchange: () => live.checked && begin() });
-  const body = h("tbody");
-  const state = h("span", { class: "faint", role: "status" });
-  const older = h("button", { onclick: () => read("before") }, "Older");
-  const newer = h("button", { onclick: () => read("after") }, "Newer");
-  const keep = keptInAddress({ partition, from, offset, time, find, field, letters, within }, signal);
-  /** @type {[Message[], Edges, boolean, boolean]} */
-  let [records, edges, isBusy, isOutdated] = [[], {}, false, false];
+  const as = choice("Show as", AS, () => result.redraw());
+  const live = h("input", { type: "checkbox", onchange: switchLive });
+  const keep = keptInAddress({ partition, from, offset, time, find, field, letters, within });
 
-  function showStart() {
-    offset.hidden = from.value !== "offset";
-    time.hidden = from.value !== "time";
-  }
+  /** @type {RecordList} */
+  const list = { topic, opened: new Set(), get as() { return as.value; }, sent };
+  /** @type {Found | undefined} */
+  let shown;
+  /** What the last press of Search has asked for. */
+  let query = { topic, partition: /** @type {number | null} */ (null), find: "", field: "", ignoreCase: false, within: "any" };
 
-  function chooseStart() {
-    showStart();
-    if (from.value !== "time" || time.value) begin();
-  }
-
-  /** The partitions that have records beyond the end of the list. */
-  function unfinishedPartitions() {
-    /** @param {Partition} one */
-    const hasOlder = ({ partition, begin }) => begin !== null && (edges.before?.[partition] ?? begin) > begin;
-    /** @param {Partition} one */
-    const hasNewer = ({ partition, end }) => end !== null && (edges.after?.[partition] ?? end) < end;
-    return partitions.filter(from.value === "newest" ? hasOlder : hasNewer).map((one) => one.partition);
-  }
-
-  /**
-   * Newest first, except where the reader has chosen a beginning.
-   * @param {Message[]} found
-   */
-  function show(found) {
-    const sign = from.value === "newest" ? -1 : 1;
-    records = found.sort((a, b) => sign * byTime(a, b));
-    const listed = records.map((record) => rows({ topic, as: as.value, sent }, record));
-
-    const complete = live.checked ? records.length : completeLength(records, unfinishedPartitions());
-    if (complete < records.length) {
-      const text = `From here on, records of busier partitions are left out. "${sign < 0 ? "Older" : "Newer"}" shows them.`;
-      listed.splice(complete, 0, [h("tr", { class: "gap" }, h("td", { colspan: 5 }, text))]);
-    }
-    body.replaceChildren(...listed.flat());
-    if (records.length === 0) body.append(h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here.")));
-  }
+  /** @type {Part<Found>} */
+  const result = new Part((found) => {
+    shown = found;
+    const exportList = () => exportAll(topic, [...found.records].sort((a, b) => (found.isNewestFirst ? -1 : 1) * byTime(a, b)));
+    return [
+      recordTable(list, found),
+      h("div", { class: "bar" },
+        h("button", { onclick: () => read("before", found.before) }, "Older"),
+        h("button", { onclick: () => read("after", found.after) }, "Newer"),
+        summary(found, Boolean(query.find || query.field)),
+        h("button", { class: "right", onclick: () => exportList().catch((error) => note(error.message)) }, "Export this list")),
+    ];
+  });
 
   /**
    * @param {string} start
-   * @param {boolean} isLive
-   * @returns {Promise<void>}
+   * @param {Edges["after"]} [edges]
    */
-  async function read(start, isLive = false) {
-    if (isBusy) return;
-    isBusy = true;
-    if (!isLive) state.textContent = "Reading …";
-    try {
-      const at = start === "time" ? moment(time.value) : start === "offset" ? integer(offset.value) : 0;
-      const only = partition.value === "" ? null : Number(partition.value);
-      const known = start === "before" ? edges.before : edges.after;
-      const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value,
-        field: field.value, ignoreCase: letters.value === "ignored", within: within.value });
-      edges = answer;
-      const hasChanged = isLive && await decide(topic, records);
-      if (isLive && (hasChanged || answer.records.length > 0)) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
-      if (!isLive) show(answer.records);
-      const rest = answer.over ? "" : find.value || field.value ? ", and more to search" : ", and more";
-      state.textContent = isLive ? "Shows new records as they come." : count(records.length, "record") + rest;
-      if (answer.skipped) state.append(h("span", { class: "warn" }, ` · Some records were not searched: ${answer.skipped}`));
-    } catch (/** @type {any} */ error) {
-      live.checked = false;
-      state.replaceChildren(fault(error));
-    }
-    isBusy = false;
-    // The reader has changed the search meanwhile.
-    if (isOutdated) await begin();
+  function read(start, edges = {}) {
+    live.checked = false;
+    const order = { isBackward: start === "newest" || start === "before", isNewestFirst: from.value === "newest" };
+    const typed = { time: time.value, offset: offset.value };
+    result.follow(new Feed(async (read) => {
+      const at = start === "time" ? moment(typed.time) : start === "offset" ? integer(typed.offset) : 0;
+      return { ...await read("messages", { ...query, from: start, at, edges }), ...order };
+    }, { pauseMs: Infinity }));
   }
 
   /** @param {Event} [event] */
   function begin(event) {
     event?.preventDefault?.();
     keep();
-    isOutdated = isBusy;
-    return read(from.value);
+    offset.hidden = from.value !== "offset";
+    time.hidden = from.value !== "time";
+    const only = partition.value === "" ? null : Number(partition.value);
+    query = { topic, partition: only, find: find.value, field: field.value, ignoreCase: letters.value === "ignored", within: within.value };
+    if (live.checked) result.follow(newest(list, () => query));
+    else read(from.value);
+  }
+
+  function chooseStart() {
+    live.checked = false;
+    offset.hidden = true;
+    time.hidden = from.value !== "time";
+    if (time.hidden || time.value) begin();
+  }
+
+  /** Without Live, the list stays as it is. */
+  function switchLive() {
+    const last = shown;
+    if (!live.checked && last?.isLive) {
+      result.follow(new Feed(async () => ({ ...last, isLive: false, over: true }), { pauseMs: Infinity }));
+      return;
+    }
+    from.value = "newest";
+    begin();
   }
 
   /** @param {Promise<boolean>} sending */
   async function sent(sending) {
-    if (await sending.catch((error) => note(error.message)) && !live.checked) await begin();
+    if (await sending && !live.checked) begin();
   }
 
   const form = h("form", { class: "bar", onsubmit: begin }, partition, from, offset, time, find, field, letters, within,
     h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
-    h("button", { type: "button", class: "right", onclick: () => sent(send(topic, numbers, records)) }, "Send a record"));
-  every(1000, signal, () => live.checked && read("after", true));
-  showStart();
-  await begin();
-  /** @type {[string, boolean?][]} */
-  const titles = [["Partition", true], ["Offset", true], [`Time (${ZONE})`, true], ["Key"], ["Value"]];
-  const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
-  return [form,
-    h("div", { class: "scroll" }, h("table", { class: "records", "aria-label": "records" }, h("thead", {}, h("tr", {}, head)), body)),
-    h("div", { class: "bar" }, older, newer, state,
-      h("button", { class: "right", onclick: () => exportAll(topic, records).catch((error) => note(error.message)) }, "Export this list"))];
+    action("Send a record", () => sent(send(topic, shown?.records ?? [])), { class: "right" }));
+  begin();
+  return [form, result.element];
+}
+
+/** @param {string} topic */
+export function messages(topic) {
+  return built((read) => read("topic", { topic }), ({ partitions }) => search(topic, partitions.map((one) => one.partition).sort((a, b) => a - b)));
 }

@@ -1,9 +1,9 @@
 // Cluster mirrors: the links to other clusters, and the state and the lag of their topics.
 
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { every, h, heading, later, link, note, panel } from "./dom.js";
+import { action, ask } from "./dialog.js";
+import { h, heading, link, panel } from "./dom.js";
 import { duration, number, sentence, time } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
 
 /**
@@ -45,33 +45,24 @@ const lagMs = (topic) => known(topic, "lagMs")
 const span = (ms) => (ms === null ? "" : duration(Number(ms)));
 
 /**
- * @param {string} topic
- * @param {string} action
- * @param {Action} again
+ * @param {MirrorTopic} topic
+ * @param {string} name a key of `ACTIONS`
  */
-async function change(topic, action, again) {
-  const [submit, text] = ACTIONS[action];
-  const fields = action === "stop-now" ? [{ name: "source", label: "The source", options: Object.keys(FENCES) }] : [];
-  /** @param {Record<string, string>} values */
-  const run = ({ source }) => call("mirror-change", { topic, action, fence: FENCES[source] ?? null });
-  if (await ask({ title: `${submit}: ${topic}`, text, fields, submit, danger: action.startsWith("stop"), run })) {
-    note("The cluster has accepted the change.");
-    again();
-  }
+function confirm({ topic, phase }, name) {
+  const [submit, text] = ACTIONS[name];
+  const fields = name === "stop-now" ? [{ name: "source", label: "The source", options: Object.keys(FENCES) }] : [];
+  return ask({
+    title: `${submit}: ${topic}`, text, fields, submit, danger: name.startsWith("stop"), done: "The cluster has accepted the change.",
+    run: ({ source }, change) => change("mirror-change", { topic, phase, action: name, fence: FENCES[source] ?? null }),
+  });
 }
 
-/**
- * @param {MirrorTopic} one
- * @param {Action} again
- */
-function buttons(one, again) {
-  const actions = [...(hasFailed(one) ? ["recover"] : []), ...(BY_PHASE[one.phase] ?? [])];
-  /** @param {string} action */
-  const button = (action) => {
-    const [title] = ACTIONS[action];
-    return h("button", { onclick: () => change(one.topic, action, again), "aria-label": `${title} ${one.topic}` }, title);
-  };
-  return h("div", { class: "bar" }, actions.map(button));
+/** @param {MirrorTopic} one */
+function buttons(one) {
+  const names = [...(hasFailed(one) ? ["recover"] : []), ...(BY_PHASE[one.phase] ?? [])];
+  /** @param {string} name */
+  const button = (name) => action(ACTIONS[name][0], () => confirm(one, name), { "aria-label": `${ACTIONS[name][0]} ${one.topic}` });
+  return h("div", { class: "bar" }, names.map(button));
 }
 
 /** @param {MirrorTopic} topic */
@@ -109,11 +100,8 @@ function rounds(name, copier) {
   return table({ label: `sync of ${name}`, columns, rows: copier.parts, empty: "The sync has not run yet." });
 }
 
-/**
- * @param {Mirror} mirror
- * @param {Action} again
- */
-function mirror({ name, source, copier, topics }, again) {
+/** @param {Mirror} mirror */
+function mirror({ name, source, copier, topics }) {
   /** @type {Column<MirrorTopic>[]} */
   const ofTopics = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
@@ -121,7 +109,7 @@ function mirror({ name, source, copier, topics }, again) {
     { title: "Writes go to", value: (one) => one.writers },
     { title: "Lag", value: lag, number: true },
     { title: "Behind by", value: lagMs, show: (one) => span(lagMs(one)), number: true },
-    { title: "", show: (one) => buttons(one, again) },
+    { title: "", show: buttons },
   ];
   /** @type {Column<MirrorRow>[]} */
   const ofPartitions = [
@@ -141,24 +129,13 @@ function mirror({ name, source, copier, topics }, again) {
     partitions.length > 0 && table({ label: `partitions of ${name}`, columns: ofPartitions, rows: partitions, perPage: 20 }));
 }
 
-/** @param {Action} again */
-async function list(again) {
-  const { mirrors, notes } = await call("mirrors");
+/** @param {Answers["mirrors"]} answer */
+function list({ mirrors, notes }) {
   const none = "This cluster mirrors no other. The command vltava cluster-mirrors creates a link and starts its topics.";
   const state = notes.length > 0 && panel("Switch", notes.map((text) => h("p", {}, sentence(text))));
-  if (mirrors.length === 0) return h("div", {}, state, panel("", h("p", { class: "faint" }, none)));
-  return h("div", {}, state, mirrors.map((one) => mirror(one, again)));
+  return [state, mirrors.length > 0 ? mirrors.map(mirror) : panel("", h("p", { class: "faint" }, none))];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
-  /** @type {Later} */
-  const place = later(() => list(() => place.again()));
-  every(10_000, signal, place.refresh);
-  main.append(heading("Mirrors", { text: "Topics that are copied from other clusters." }), place);
-  return place.ready;
+export function show() {
+  return [heading("Mirrors", { text: "Topics that are copied from other clusters." }), live("mirrors", {}, list)];
 }

@@ -1,8 +1,9 @@
 // What may this user do? The broker decides, and names the rule. The address holds the question.
 
 import { RESOURCES, noAcls, patternName, principalLink } from "./acls.js";
-import { call, session } from "./api.js";
-import { h, later, panel, to } from "./dom.js";
+import { h, panel, to } from "./dom.js";
+import { Feed } from "./feed.js";
+import { built, Part } from "./live.js";
 import { table } from "./table.js";
 
 const ALL = "All with ACLs";
@@ -60,12 +61,23 @@ function resources({ resources, isCut, allowsEveryone }) {
       allowsEveryone ? "Resources without any ACL are open to everybody." : "Everything else is denied."));
 }
 
-/** @param {Texts} asked */
-async function answer({ principal, groups, host, resourceType, name }) {
-  const found = await call("permissions", {
+/** @typedef {Answer<"permissions"> & { host: string, resourceType: string }} Found */
+
+/**
+ * @param {Texts} asked
+ * @returns {Feed<Found>}
+ */
+function feedOf({ principal, groups, host, resourceType, name }) {
+  const question = {
     principal, name, host: host || null, resourceType: resourceType || null,
     groups: groups.split(",").map((one) => one.trim()).filter(Boolean),
-  });
+  };
+  return new Feed(async (read) => ({ ...await read("permissions", question), host, resourceType }));
+}
+
+/** @param {Found} found */
+function answer(found) {
+  const { host, resourceType } = found;
   const roles = found.roles.map(({ role, through }) => [principalLink(role), through !== found.principal && ` (through ${through})`]);
   const facts = panel(found.principal,
     found.refusal && h("p", { class: "callout bad" }, `The directory refuses each login: ${found.refusal}.`),
@@ -78,9 +90,17 @@ async function answer({ principal, groups, host, resourceType, name }) {
 }
 
 /** @param {string | undefined} principal Without one, the reader's own login is shown. */
-export async function permissions(principal) {
-  const [{ acls, policy }, own] = await Promise.all([call("acls"), session()]);
-  if (!acls) return panel("", noAcls(policy));
+export function permissions(principal) {
+  return built((read) => Promise.all([read("acls"), read("session")]),
+    ([{ acls, policy }, own]) => (acls ? questionAndAnswer(principal, own) : panel("", noAcls(policy))));
+}
+
+/**
+ * @param {string | undefined} principal
+ * @param {Session} own
+ */
+function questionAndAnswer(principal, own) {
+  const result = new Part(answer);
   const given = new URLSearchParams(location.hash.split("?")[1]);
   /** @type {Texts} */
   const asked = {
@@ -104,8 +124,8 @@ export async function permissions(principal) {
     for (const [name, value] of new FormData(form)) asked[name] = String(value).trim();
     const { principal, ...rest } = asked;
     const query = String(new URLSearchParams(Object.entries(rest).filter(([, value]) => value)));
-    history.replaceState(null, "", to("security", "permissions", principal) + (query && `?${query}`));
-    place.again();
+    history.replaceState(history.state, "", to("security", "permissions", principal) + (query && `?${query}`));
+    result.follow(feedOf(asked));
   }
   const form = h("form", { class: "fields row", onsubmit: send },
     field("principal", "User, group or role", "User:alice"),
@@ -114,7 +134,5 @@ export async function permissions(principal) {
     h("label", {}, "Resource", h("select", { name: "resourceType", value: asked.resourceType }, kinds)),
     field("name", "Name of the resource", ""),
     h("button", { class: "main" }, "Show"));
-  const place = later(() => answer(asked));
-  await place.ready;
-  return [panel("", form), place];
+  return [panel("", form), result.follow(feedOf(asked))];
 }

@@ -1,11 +1,11 @@
 // The quotas of users, client ids and IP addresses.
 
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { every, h, heading, later, link, note, panel } from "./dom.js";
+import { action, ask } from "./dialog.js";
+import { heading, link, panel } from "./dom.js";
 import { bytes, number } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
-import { decimal, size } from "./typed.js";
+import { amounts, decimal } from "./typed.js";
 
 /** What Kafka's tools print for the default of all names. It is typed in the same way. */
 const DEFAULT = "<default>";
@@ -19,10 +19,9 @@ const ENTITY_TYPES = [
 
 const BYTE_RATE = {
   hint: "Bytes a second on each broker, such as 10MiB",
-  parse: size,
   format: (/** @type {number} */ value) => `${bytes(value)}/s`,
 };
-const RATE = { parse: decimal, format: (/** @type {number} */ value) => `${number(value)}/s` };
+const RATE = { format: (/** @type {number} */ value) => `${number(value)}/s` };
 
 /** Kafka's quotas, with the way to type and to show each. Only the last is for IP addresses. */
 const QUOTAS = [
@@ -30,7 +29,7 @@ const QUOTAS = [
   { key: "consumer_byte_rate", title: "Consume", ...BYTE_RATE },
   {
     key: "request_percentage", title: "Thread time", hint: "Percent of one thread on each broker",
-    parse: decimal, format: (/** @type {number} */ value) => `${number(value)} %`,
+    format: (/** @type {number} */ value) => `${number(value)} %`,
   },
   { key: "controller_mutation_rate", title: "Partition changes", hint: "Partitions created or deleted a second", ...RATE },
   { key: "connection_creation_rate", title: "New connections", hint: "A second on each broker. Only for an IP address", ...RATE },
@@ -58,9 +57,8 @@ function typedEntity(typed) {
 /**
  * Asks for the values of `quota`, or for a new entity and its values. Only changed values are sent.
  * @param {Quota | null} quota
- * @param {Action} again
  */
-async function edit(quota, again) {
+function edit(quota) {
   const isForAddress = quota !== null && "ip" in quota.entity;
   const offered = quota ? QUOTAS.filter(({ key }) => (key === "connection_creation_rate") === isForAddress) : QUOTAS;
   const present = (/** @type {string} */ key) => String(quota?.values[key] ?? "");
@@ -70,22 +68,37 @@ async function edit(quota, again) {
   ];
 
   /** @param {Texts} typed */
-  function run(typed) {
+  async function preview(typed) {
+    const entity = quota?.entity ?? typedEntity(typed);
     const changed = offered.filter(({ key }) => typed[key].trim() !== present(key));
     if (changed.length === 0) throw new Error("No quota is changed.");
-    const values = changed.map(({ key, parse }) => [key, typed[key].trim() ? parse(typed[key]) : null]);
-    return call("quota-alter", { entity: quota?.entity ?? typedEntity(typed), values: Object.fromEntries(values) });
+    const plain = await amounts(Object.fromEntries(changed.map(({ key }) => [key, typed[key].trim()])));
+    const values = Object.fromEntries(Object.entries(plain).map(([key, text]) => [key, text ? decimal(text) : null]));
+    return { shown: null, alteration: { entity, values, seen: quota?.values ?? {} } };
   }
-
-  if (!await ask({ title: quota ? `Quotas of ${entityName(quota)}` : "Add a quota", fields, submit: "Save", run })) return;
-  note("The quotas are saved.");
-  // The broker shows a change a moment after the controller has accepted it.
-  setTimeout(again, 300);
+  return ask({
+    title: quota ? `Quotas of ${entityName(quota)}` : "Add a quota", fields, submit: "Save", preview, done: "The quotas are saved.",
+    run: (_, change, { alteration }) => change("quota-alter", alteration),
+  });
 }
 
-/** @param {Action} again */
-async function list(again) {
-  const { quotas } = await call("quotas");
+/** @param {Quota} quota */
+function remove(quota) {
+  const values = Object.fromEntries(Object.keys(quota.values).map((key) => [key, null]));
+  return ask({
+    title: "Delete the quotas", text: `All quotas of ${entityName(quota)} are deleted. Any default quotas apply in their place.`,
+    submit: "Delete", danger: true, done: "The quotas are deleted.",
+    run: (_, change) => change("quota-alter", { entity: quota.entity, values, seen: quota.values }),
+  });
+}
+
+/** @param {Answers["quotas"]} answer */
+function list({ quotas }) {
+  /** @param {Quota} quota */
+  const actions = (quota) => [
+    action("Change", () => edit(quota), { "aria-label": `Change the quotas of ${entityName(quota)}` }), " ",
+    action("Delete", () => remove(quota), { "aria-label": `Delete the quotas of ${entityName(quota)}` }),
+  ];
   /** @type {Column<Quota>[]} */
   const valueColumns = QUOTAS.map(({ key, title, format }) => ({
     title,
@@ -97,23 +110,13 @@ async function list(again) {
   const columns = [
     { title: "Applies to", value: entityName },
     ...valueColumns,
-    { title: "", show: (quota) => h("button", { onclick: () => edit(quota, again), "aria-label": `Change the quotas of ${entityName(quota)}` }, "Change") },
+    { title: "", show: actions },
   ];
   return table({ label: "quotas", columns, rows: quotas, empty: "There are no quotas." });
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
-  const again = () => place.again();
-  /** @type {Later} */
-  const place = later(() => list(again));
+export function show() {
   const text = ["Brokers slow down a client that exceeds its rate. ", link("Clients", "clients"), " shows who is throttled."];
-  const actions = h("button", { class: "main", onclick: () => edit(null, again) }, "Add a quota");
-  main.append(heading("Quotas", { text, actions }), panel("", place));
-  every(10_000, signal, place.refresh);
-  return place.ready;
+  const actions = action("Add a quota", () => edit(null), { class: "main" });
+  return [heading("Quotas", { text, actions }), panel("", live("quotas", {}, list))];
 }

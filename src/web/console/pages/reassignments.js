@@ -1,11 +1,9 @@
 // The partitions that are moving to other brokers, and how far each has come.
 
-import { call } from "./api.js";
-import { every, h, heading, later, link, panel } from "./dom.js";
+import { card, h, heading, link, panel } from "./dom.js";
 import { bytes, duration, number } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
-
-const REFRESH_MS = 5000;
 
 /**
  * How many bytes the new replicas of a partition have, of those that they need. Null while the leader's size is unknown.
@@ -84,38 +82,23 @@ function remainingTimeEstimator() {
 }
 
 /**
- * @param {string} value
- * @param {string} title
+ * @param {Answers["reassignments"]} answer
+ * @param {(left: number) => string} estimateTime
  */
-function card(value, title) {
-  return h("div", { class: "card" }, h("strong", {}, value), h("span", {}, title));
-}
-
-/** @param {(left: number) => string} estimateTime */
-async function list(estimateTime) {
-  const { reassignments, count } = await call("reassignments");
+function list({ reassignments, count }, estimateTime) {
   const left = reassignments.reduce((sum, move) => sum + bytesLeft(move), 0);
-  const isCut = reassignments.length < count;
   const empty = "No partition is moving. vltava rebalance, vltava drain and the healer start reassignments.";
   return [
     count > 0 && h("div", { class: "cards" },
       card(number(count), count === 1 ? "partition is moving" : "partitions are moving"),
       card(bytes(left), "left to copy"),
       card(estimateTime(left), "left at the present pace")),
-    isCut && h("p", { class: "callout warn" }, `The list and the sums cover only the first ${number(reassignments.length)} partitions.`),
     panel("", table({ label: "reassignments", columns: COLUMNS, rows: reassignments, empty })),
   ];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
+export function show() {
   const estimateTime = remainingTimeEstimator();
-  const place = later(() => list(estimateTime));
-  main.append(heading("Reassignments", { text: "A partition has moved when its new replicas are in sync." }), place);
-  every(REFRESH_MS, signal, place.refresh);
-  return place.ready;
+  const text = "A partition has moved when its new replicas are in sync.";
+  return [heading("Reassignments", { text }), live("reassignments", {}, (answer) => list(answer, estimateTime))];
 }

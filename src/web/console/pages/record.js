@@ -2,9 +2,11 @@
 
 import { call } from "./api.js";
 import { coloured } from "./coloured.js";
-import { fault, h, link, note, save } from "./dom.js";
+import { action } from "./dialog.js";
+import { fault, h, link, note, redraw, save } from "./dom.js";
 import { bytes, count, decode, isCut, preview, read, schemaType, strictText, time } from "./format.js";
 import { stringify } from "./json.js";
+import { still } from "./patch.js";
 import { sendAgain } from "./send.js";
 
 /** @type {Record<string, [kind: string, meaning: string]>} */
@@ -89,7 +91,9 @@ export async function exportAll(topic, records) {
   /** @param {Message} record */
   const pieces = (record) => [meant(record.key, "auto"), meant(record.value, "auto"), ...record.headers.map(([, value]) => value)];
   /** @param {Message} record */
-  const isPart = (record) => record.error || pieces(record).some(isCut) || record.headerCount > record.headers.length;
+  const decoded = (record) => /** @type {PieceName[]} */ (["key", "value"]).filter((name) => record[name]?.schema?.data);
+  /** @param {Message} record */
+  const isPart = (record) => record.error || [record.key, record.value, ...pieces(record)].some(isCut) || record.headerCount > record.headers.length;
   const lines = [];
   for (const listed of records) {
     const record = isPart(listed) ? await whole(topic, listed) : listed;
@@ -97,7 +101,9 @@ export async function exportAll(topic, records) {
     if (isPart(record)) throw new Error(`The console cannot export offset ${offset} of partition ${partition}. Try the console consumer.`);
     const [key, value, ...rest] = pieces(record).map((piece) => piece && (strictText(decode(piece), false) ?? { base64: piece.data }));
     const headers = record.headers.map(([name], at) => [name, rest[at]]);
-    lines.push(`${stringify({ topic, partition, offset, timestamp, key, value, headers, marks: marks(record) })}\n`);
+    // The JSON of a piece with a schema does not tell its bytes, which `console-producer --json` sends.
+    const stored = Object.fromEntries(decoded(record).map((name) => [`${name}_base64`, record[name]?.data]));
+    lines.push(`${stringify({ topic, partition, offset, timestamp, key, value, ...stored, headers, marks: marks(record) })}\n`);
   }
   save(`${topic}.jsonl`, lines);
 }
@@ -143,8 +149,8 @@ function details(list, record) {
         h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, content(value))))))],
     hidden > 0 && h("p", { class: "faint" }, `Not shown: ${count(hidden, "more header")}.`),
     !record.decoded && h("div", { class: "bar" },
-      h("button", { disabled: record.masked, onclick: () => sent(sendAgain(topic, record, false)) }, "Send again"),
-      record.key && h("button", { onclick: () => sent(sendAgain(topic, record, true)) }, "Send a tombstone")),
+      action("Send again", () => sent(sendAgain(topic, record, false)), { disabled: record.masked }),
+      record.key && action("Send a tombstone", () => sent(sendAgain(topic, record, true)))),
   ].flat(Infinity).filter(Boolean)));
   return place;
 }
@@ -161,6 +167,14 @@ function summary(record, as) {
 }
 
 /**
+ * What tells a record from all others of its list.
+ * @param {Message} record
+ */
+export function placeOf({ partition, offset, timestamp }) {
+  return `${partition} ${offset} ${timestamp}`;
+}
+
+/**
  * The rows of a record: one that is always there, and one that opens.
  * @param {RecordList} list
  * @param {Message} record
@@ -171,13 +185,14 @@ export function rows(list, record) {
     return [h("tr", {}, h("td", { class: "number" }, record.partition), h("td", { class: "number" }, record.offset),
       h("td", { colspan: 3, class: "bad" }, text))];
   }
-  const more = h("tr", { class: "record", hidden: true });
-  const open = () => {
-    if (more.hidden) more.replaceChildren(h("td", { colspan: 5 }, details(list, record)));
-    more.hidden = !more.hidden;
-    button.setAttribute("aria-expanded", /** @type {any} */ (!more.hidden));
+  const place = placeOf(record);
+  const isOpen = list.opened.has(place);
+  /** @param {Event} event */
+  const toggle = (event) => {
+    if (!list.opened.delete(place)) list.opened.add(place);
+    redraw(event);
   };
-  const button = h("button", { class: "link", "aria-expanded": "false", onclick: open, title: "Show the record" }, record.offset);
+  const button = h("button", { class: "link opens", "aria-expanded": String(isOpen), onclick: toggle, title: "Show the record" }, record.offset);
   const [key, value] = summary(record, list.as);
   /**
    * @param {Child} text
@@ -188,9 +203,9 @@ export function rows(list, record) {
     name === "value" && marks(record).map((mark) => h("span", { class: `tag ${MARKS[mark][0]}`, title: MARKS[mark][1] }, mark)),
     h("span", { class: `preview mono ${name}` }, text)));
   return [
-    h("tr", { class: record.transaction === "aborted" && "aborted" },
+    h("tr", { key: place, class: record.transaction === "aborted" && "aborted" },
       h("td", { class: "number" }, record.partition), h("td", { class: "number" }, button),
       h("td", { class: "number" }, time(record.timestamp)), line(key, "key"), line(value, "value")),
-    more,
+    isOpen && still("tr", { class: "record", key: `${place} ${list.as} ${record.transaction}` }, () => h("td", { colspan: 5 }, details(list, record))),
   ];
 }

@@ -1,8 +1,7 @@
 // Roles, and groups of users. Both exist only as names in ACLs: Read on the topic /roles/NAME gives a role.
 
 import { aclTable, noAcls, permission, principalLink } from "./acls.js";
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
+import { action, ask } from "./dialog.js";
 import { h, link, panel } from "./dom.js";
 import { count } from "./format.js";
 import { table } from "./table.js";
@@ -11,35 +10,33 @@ const ROLES = "/roles/";
 /** The most names in a cell. */
 const NAMES_MAX = 8;
 
-/**
- * A role that is given to a user or a group, or withheld from it.
- * @param {Changed} changed
- */
-async function assign(changed, role = "", principal = "") {
+/** A role that is given to a user or a group, or withheld from it. */
+function assign(role = "", principal = "") {
   const fields = [
     { name: "role", label: "Role", value: role.replace(/^Role:/, ""), required: true, hint: "A new name makes a new role" },
     { name: "principal", label: "Member", value: principal, required: true, hint: "User:NAME or Group:NAME" },
     { name: "permission", label: "Permission", options: ["Allow", "Deny"], hint: "Deny withholds the role, whatever else gives it" },
   ];
-  /** @param {Texts} values */
-  function run({ role, principal, permission }) {
+  /**
+   * @param {Texts} values
+   * @param {Change} change
+   */
+  function run({ role, principal, permission }, change) {
     const name = role.trim().replace(/^Role:/, "");
     if (!name || !/^(User|Group):./s.test(principal.trim())) throw new Error("Name a role, and a member as User:NAME or Group:NAME.");
     const resource = { resourceType: "Topic", patternType: "Literal", name: ROLES + name };
-    return call("acl-create", { ...resource, principal: principal.trim(), permission, operation: "Read", host: "*" });
+    return change("acl-create", { ...resource, principal: principal.trim(), permission, operation: "Read", host: "*" });
   }
-  if (await ask({ title: "Assign a role", fields, submit: "Assign", run })) changed("The assignment is added.");
+  return ask({ title: "Assign a role", fields, submit: "Assign", run, done: "The assignment is added." });
 }
 
-/**
- * @param {Acl} acl
- * @param {Changed} changed
- */
-async function unassign(acl, changed) {
+/** @param {Acl} acl */
+function unassign(acl) {
   const text = `${acl.role} is no longer ${acl.permission === "Deny" ? "withheld from" : "given to"} ${acl.principal}.`;
-  if (await ask({ title: "Remove the assignment", text, submit: "Remove", danger: true, run: () => call("acl-delete", acl) })) {
-    changed("The assignment is removed.");
-  }
+  return ask({
+    title: "Remove the assignment", text, submit: "Remove", danger: true, done: "The assignment is removed.",
+    run: (_, change) => change("acl-delete", acl),
+  });
 }
 
 /**
@@ -55,9 +52,8 @@ function ends(kind, { role, principal }) {
  * All roles, or all groups.
  * @param {PrincipalKind} kind
  * @param {Acl[]} acls
- * @param {Changed} changed
  */
-function list(kind, acls, changed) {
+function list(kind, acls) {
   /** @type {Map<string, PrincipalRow>} */
   const all = new Map();
   /** @param {string} principal */
@@ -79,7 +75,7 @@ function list(kind, acls, changed) {
     { title: "ACLs", value: (row) => row.acls, number: true },
   ];
   const rows = [...all.values()].filter((row) => row.principal.startsWith(`${kind}:`));
-  const tools = [h("button", { class: "main right", onclick: () => assign(changed) }, "Assign a role")];
+  const tools = [action("Assign a role", () => assign(), { class: "main right" })];
   const name = kind.toLowerCase();
   return panel("", table({ label: `${name}s of users`, columns, rows, tools, empty: `No ACL names a ${name}.` }),
     kind === "Group" && h("p", { class: "faint" }, "These are the groups that ACLs name. Their members are kept in your directory or identity provider."));
@@ -90,9 +86,8 @@ function list(kind, acls, changed) {
  * @param {PrincipalKind} kind
  * @param {string} principal
  * @param {{ acls: Acl[], presets: Preset[] }} known
- * @param {Changed} changed
  */
-function one(kind, principal, { acls, presets }, changed) {
+function one(kind, principal, { acls, presets }) {
   /** @param {Acl} acl */
   const other = (acl) => ends(kind, acl)[1];
   /** @type {Column<Acl>[]} */
@@ -100,16 +95,16 @@ function one(kind, principal, { acls, presets }, changed) {
     { title: kind === "Role" ? "Member" : "Role", value: other, show: (acl) => principalLink(other(acl)) },
     { title: "Permission", value: (acl) => acl.permission, show: permission },
     { title: "Host", value: (acl) => acl.host },
-    { title: "", show: (acl) => h("button", { onclick: () => unassign(acl, changed), "aria-label": `Remove ${other(acl)}` }, "Remove") },
+    { title: "", show: (acl) => action("Remove", () => unassign(acl), { "aria-label": `Remove ${other(acl)}` }) },
   ];
-  const add = () => (kind === "Role" ? assign(changed, principal) : assign(changed, "", principal));
-  const tools = [h("button", { class: "main right", onclick: add }, kind === "Role" ? "Add a member" : "Assign a role")];
+  const add = () => (kind === "Role" ? assign(principal) : assign("", principal));
+  const tools = [action(kind === "Role" ? "Add a member" : "Assign a role", add, { class: "main right" })];
   const rows = acls.filter((acl) => acl.role && ends(kind, acl)[0] === principal);
   const title = `${kind === "Role" ? "Members" : "Roles"} of ${principal}`;
   const own = acls.filter((acl) => !acl.role && acl.principal === principal);
   return [
     panel(title, table({ label: title, columns, rows, tools, empty: "There are none." })),
-    panel(`ACLs of ${principal}`, aclTable(own, presets, changed, principal),
+    panel(`ACLs of ${principal}`, aclTable(own, presets, principal),
       h("p", {}, link("Show the resulting permissions", "security", "permissions", principal))),
   ];
 }
@@ -118,11 +113,10 @@ function one(kind, principal, { acls, presets }, changed) {
  * The list of this kind, or the one with this name.
  * @param {PrincipalKind} kind
  * @param {string | undefined} name
- * @param {Changed} changed
+ * @param {Answers["acls"]} answer
  */
-export async function principals(kind, name, changed) {
-  const { acls, presets, hasGroups, policy } = await call("acls");
+export function principals(kind, name, { acls, presets, hasGroups, policy }) {
   if (!acls) return panel("", noAcls(policy));
   const off = !hasGroups && h("p", { class: "callout warn" }, "Groups and roles have no effect: this broker lacks authorizer.groups.enable=true.");
-  return [off, name ? one(kind, `${kind}:${name}`, { acls, presets }, changed) : list(kind, acls, changed)].flat();
+  return [off, name ? one(kind, `${kind}:${name}`, { acls, presets }) : list(kind, acls)];
 }

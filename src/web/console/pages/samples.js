@@ -1,157 +1,101 @@
-// Counters of the last hour: the node's history up to the opening of this page, and from then on the page's samples.
+// Counters over time: the node's history up to the opening of a page, and from then on the page's own samples.
 
-import { call } from "./api.js";
+/** @typedef {Counters & { receivedAt: number }} Sample */
 
-const EVERY = 10_000;
-/** After a crash, counting opens logs at rest. Where that takes long, the pause is so many times longer. */
-const PAUSE = 20;
-const MOST = 360;
-/** So many series are kept for single topics and groups; the sums always are. */
-const SERIES_MAX = 5000;
-/** A rate between two closer samples would be mostly noise. */
-const APART = 2000;
+/** So many points of a series are kept. */
+const POINTS_MAX = 720;
+/** A rate between two closer samples would be mostly noise, and one between two farther ones is not the present. */
+const APART_MIN_MS = 2000;
+const APART_MAX_MS = 120_000;
 
-/** @type {number[]} */
-let times = [];
 /**
- * Lists of values, each as long as `times`, under `topic:NAME`, `lag:GROUP`, `records` and `lag`.
- * @type {Map<string, (number | null)[]>}
- */
-let series = new Map();
-/**
- * The node's history of the series that the page plots.
+ * The page's own samples of the series that it plots: `topic:NAME`, `lag:GROUP`, `records` and `lag`.
  * @type {Map<string, Point[]>}
  */
-const past = new Map();
-/** @type {Counters["gaps"]} */
-let latestGaps = {};
-/** @type {Counters["groups"]} */
-let latestLags = {};
+const series = new Map();
 /**
- * The last two samples of all topics' counters, the older first. `series` has room for only some of the topics.
- * @type {{ at: number, topics: Counters["topics"] }[]}
+ * The last two samples, the older first.
+ * @type {Sample[]}
  */
-let latestCounts = [];
-/** @type {Set<Action>} */
-const watchers = new Set();
+let lastTwo = [];
+
+/** Forgets everything: another user may see other things. */
+export function forgetSamples() {
+  series.clear();
+  lastTwo = [];
+}
+
 /**
- * The sampling that goes on; another object after each start.
- * @type {object | null}
+ * Another page may have had the counters read a moment ago.
+ * @param {Sample} sample
  */
-let current = null;
+const timeOf = (sample) => sample.receivedAt - sample.age;
 
 /**
  * Null if a part is unknown: the sum of the others would look like a fall.
- * @param {Record<string, Long | null> | (Long | null)[]} values
- * @returns {number | null}
+ * @param {(Long | null)[]} values
  */
 function sum(values) {
-  const all = Object.values(values);
-  return all.includes(null)
-    ? null
-    : /** @type {Long[]} */ (all).reduce((/** @type {number} */ total, value) => total + Number(value), 0);
+  return values.includes(null) ? null : values.reduce((/** @type {number} */ total, value) => total + Number(value), 0);
 }
 
 /**
- * @param {number} at
- * @param {Counters} counters
- */
-function add(at, { topics, groups, gaps }) {
-  [latestGaps, latestLags] = [gaps, groups];
-  latestCounts = [...latestCounts.slice(-1), { at, topics }];
-  /** @type {[string, number | null][]} */
-  const lags = Object.entries(groups).filter(([, lags]) => Object.keys(lags).length > 0)
-    .map(([group, lags]) => [`lag:${group}`, sum(lags)]);
-  const now = new Map(/** @type {[string, number | null][]} */ ([
-    ["records", sum(topics)],
-    ["lag", sum(lags.map(([, lag]) => lag))],
-    ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, sum([records])])].slice(0, SERIES_MAX),
-  ]));
-  for (const [name, value] of now) {
-    const values = series.get(name) ?? new Array(times.length).fill(null);
-    values.push(value);
-    series.set(name, values);
-  }
-  times.push(at);
-  for (const [name, values] of series) {
-    if (!now.has(name)) series.delete(name);
-    else if (values.length > MOST) values.shift();
-  }
-  if (times.length > MOST) times.shift();
-}
-
-/** @param {object} own */
-async function sample(own) {
-  const began = performance.now();
-  try {
-    const counters = await call("counters");
-    if (own !== current) return;
-    // Another page may have had them counted a moment ago.
-    add(Date.now() - counters.age, counters);
-    watchers.forEach((show) => show());
-  } catch {
-    // The next one may succeed, and the page tells its own problems.
-  }
-  if (own !== current) return;
-  setTimeout(sample, Math.max(EVERY, (performance.now() - began) * PAUSE), own);
-}
-
-/** Begins to sample, soon after the first page is shown. */
-export function start() {
-  if (current) return;
-  current = {};
-  setTimeout(sample, 500, current);
-}
-
-/** Forgets everything: another user may see other things. */
-export function stop() {
-  [current, times, series, latestGaps, latestLags] = [null, [], new Map(), {}, {}];
-  latestCounts = [];
-  past.clear();
-}
-
-/**
- * Calls `show` now and with each sample, until the reader leaves the page. The series in `plotted` get their history.
- * @param {AbortSignal} signal
- * @param {Action} show
- * @param {...string} plotted
- */
-export function watch(signal, show, ...plotted) {
-  watchers.add(show);
-  signal.addEventListener("abort", () => watchers.delete(show));
-  // A plot is drawn for the width that it has.
-  if (plotted.length > 0) window.addEventListener("resize", show, { signal });
-  past.clear();
-  for (const name of plotted) {
-    call("history", { series: name }).then(({ points }) => {
-      if (signal.aborted) return;
-      past.set(name, points.map(([age, value]) => [Date.now() - age, value === null ? null : Number(value)]));
-      show();
-    }, () => {
-      // The plot still gets the page's own samples.
-    });
-  }
-  show();
-}
-
-/**
- * The values of a counter as they were. Only the last one may be null: the counter is unknown now.
+ * The entry of a name that a user has chosen, which may be `constructor`.
+ * @template Value
+ * @param {Record<string, Value> | undefined} all
  * @param {string} name
  */
-export function levels(name) {
-  const own = (series.get(name) ?? []).map((value, at) => /** @type {Point} */ ([times[at], value]));
+export function entry(all, name) {
+  return all && Object.hasOwn(all, name) ? all[name] : undefined;
+}
+
+/**
+ * The lag of a group in all its topics; null if it is unknown, or the group reads none.
+ * @param {Counters | undefined} counters
+ * @param {string} group
+ */
+export function lagOf(counters, group) {
+  const lags = Object.values(entry(counters?.groups, group) ?? {});
+  return lags.length > 0 ? sum(lags) : null;
+}
+
+/**
+ * @param {Counters} counters
+ * @param {string} name
+ */
+function valueOf(counters, name) {
+  if (name.startsWith("lag:")) return lagOf(counters, name.slice("lag:".length));
+  if (name.startsWith("topic:")) return sum([entry(counters.topics, name.slice("topic:".length)) ?? null]);
+  return sum(name === "records" ? Object.values(counters.topics) : Object.values(counters.groups).flatMap((lags) => Object.values(lags)));
+}
+
+/**
+ * The values of a series as they were. Only the last one may be null: the counter is unknown now.
+ * @param {string} name
+ * @param {Also} also
+ */
+export function levels(name, also) {
+  const history = also("the plots' past", "history", { series: name });
+  const counters = also("the lags and rates", "counters");
+  const kept = series.get(name) ?? [];
+  const own = Date.now() - (kept.at(-1)?.[0] ?? 0) < APART_MAX_MS ? kept.slice(-POINTS_MAX) : [];
+  if (counters && timeOf(counters) >= (own.at(-1)?.[0] ?? 0) + APART_MIN_MS) own.push([timeOf(counters), valueOf(counters, name)]);
+  series.set(name, own);
+
   const since = own.find(([, value]) => value !== null)?.[0] ?? Infinity;
-  const all = [...(past.get(name) ?? []).filter(([at]) => at < since - APART), ...own];
+  const past = history?.points.map(([age, value]) => /** @type {Point} */ ([history.receivedAt - age, sum([value])])) ?? [];
+  const all = [...past.filter(([at]) => at < since - APART_MIN_MS), ...own];
   return all.filter(([, value], at) => value !== null || at === all.length - 1);
 }
 
 /**
  * How much a counter has grown in each second.
  * @param {string} name
+ * @param {Also} also
  * @returns {Point[]}
  */
-export function rates(name) {
-  const all = levels(name);
+export function rates(name, also) {
+  const all = levels(name, also);
   const known = /** @type {KnownPoint[]} */ (all.filter(([, value]) => value !== null));
   return known.slice(1).map(([at, value], before) => {
     const [earlier, old] = known[before];
@@ -160,45 +104,23 @@ export function rates(name) {
 }
 
 /**
- * A group's gaps in the latest sample, one for each topic that has any.
- * @param {string} group
+ * The records a second of each topic between the last two samples. Null until there are two.
+ * @param {Also} also
  */
-export function gapsOf(group) {
-  return Object.hasOwn(latestGaps, group) ? Object.values(latestGaps[group]) : [];
-}
+export function topicRates(also) {
+  const counters = also("the lags and rates", "counters");
+  if (!counters) return null;
+  const apartMs = timeOf(counters) - (lastTwo.length > 0 ? timeOf(lastTwo[lastTwo.length - 1]) : 0);
+  if (apartMs >= APART_MIN_MS) lastTwo = apartMs < APART_MAX_MS ? [...lastTwo.slice(-1), counters] : [counters];
+  if (lastTwo.length < 2) return null;
 
-/**
- * The lag of the latest sample, or undefined.
- * @param {string} name
- */
-export function latest(name) {
-  return series.get(name)?.at(-1) ?? undefined;
-}
-
-/** The records a second of each topic between the last two samples. Null until there are two. */
-export function topicRates() {
-  if (latestCounts.length < 2) return null;
-  const [earlier, later] = latestCounts;
-  const seconds = Math.max(1, later.at - earlier.at) / 1000;
-
-  const found = [];
+  const [earlier, later] = lastTwo;
+  const seconds = (timeOf(later) - timeOf(earlier)) / 1000;
+  /** @type {Map<string, number>} */
+  const found = new Map();
   for (const [name, records] of Object.entries(later.topics)) {
-    const before = Object.hasOwn(earlier.topics, name) ? earlier.topics[name] : null;
-    if (records !== null && before !== null) found.push({ name, value: (Number(records) - Number(before)) / seconds });
+    const before = entry(earlier.topics, name) ?? null;
+    if (records !== null && before !== null) found.set(name, Math.max(0, Number(records) - Number(before)) / seconds);
   }
   return found;
-}
-
-/** The lag of each group whose lag is known. Null until there is a sample. */
-export function groupLags() {
-  if (latestCounts.length === 0) return null;
-  return Object.entries(latestLags).map(([name, lags]) => ({ name, value: sum(lags) ?? 0 }));
-}
-
-/**
- * The topics in which a group has committed, by the latest sample.
- * @param {string} group
- */
-export function topicsOf(group) {
-  return Object.hasOwn(latestLags, group) ? Object.keys(latestLags[group]) : [];
 }

@@ -1,8 +1,6 @@
 // The dialogs that change the schema registry. Each returns whether something has changed.
 
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { note } from "./dom.js";
+import { ask, warning } from "./dialog.js";
 import { pairs } from "./typed.js";
 
 /** @type {Texts} */
@@ -23,13 +21,13 @@ export function references(text) {
   });
 }
 
-/** @param {SchemaDraft} draft */
-export async function register(draft) {
-  const { id, version } = await call("schema-register", draft);
-  note(`The schema has the id ${id}${version ? `, and is version ${version}` : ""}.`);
+/** @param {Changes["schema-register"]} answer */
+export function registered({ id, version }) {
+  return `The schema has the id ${id}${version ? `, and is version ${version}` : ""}.`;
 }
 
-export function addSubject() {
+/** @param {Subject[]} subjects those that exist */
+export function addSubject(subjects) {
   const fields = [
     { name: "subject", label: "Subject", required: true, hint: "For the values of a topic: TOPIC-value" },
     { name: "type", label: "Type", options: Object.values(TYPES) },
@@ -37,9 +35,15 @@ export function addSubject() {
     { name: "used", label: "References", type: "long", rows: 2, hint: REFERENCES_HINT },
   ];
   /** @param {Texts} values */
-  const run = ({ subject, type, schema, used }) =>
-    register({ subject: subject.trim(), type: Object.keys(TYPES).find((key) => TYPES[key] === type), schema, references: references(used) });
-  return ask({ title: "Register a schema", fields, submit: "Register", run });
+  function preview({ subject, type, schema, used }) {
+    const draft = { subject: subject.trim(), type: Object.keys(TYPES).find((key) => TYPES[key] === type), schema, references: references(used) };
+    const exists = subjects.some((one) => one.subject === draft.subject);
+    return { shown: exists && warning(`${draft.subject} exists. This schema becomes its latest version.`), draft };
+  }
+  return ask({
+    title: "Register a schema", fields, submit: "Register", preview, done: registered,
+    run: (_, change, { draft }) => change("schema-register", draft),
+  });
 }
 
 /**
@@ -47,14 +51,15 @@ export function addSubject() {
  * @param {string} subject
  * @param {number | null} version
  * @param {boolean} permanent
+ * @param {number} latest the last version on the page
  */
-export function remove(subject, version, permanent) {
+export function remove(subject, version, permanent, latest) {
   const name = version ? `Version ${version} of ${subject}` : `Every version of ${subject}`;
   const text = permanent
     ? `${name} is removed. Records that were written with it may become unreadable. This cannot be undone.`
     : `${name} is hidden, and no longer counts for compatibility. Records that were written with it stay readable.`;
   const submit = permanent ? "Delete for good" : "Delete";
-  return ask({ title: submit, text, submit, danger: true, run: () => call("schema-delete", { subject, version, permanent }) });
+  return ask({ title: submit, text, submit, danger: true, run: (_, change) => change("schema-delete", { subject, version, permanent, latest }) });
 }
 
 /**
@@ -66,7 +71,9 @@ export function remove(subject, version, permanent) {
 export function configure(subject, setting, current) {
   const [label, known] = setting === "mode" ? ["Mode", MODES] : ["Compatibility", LEVELS];
   const options = /** @type {string[]} */ ([...new Set([...known, current, subject && INHERITED].filter(Boolean))]);
-  /** @param {Texts} values */
-  const run = ({ value }) => call("schema-configure", { subject, setting, value: value === INHERITED ? null : value });
-  return ask({ title: `${label} of ${subject ?? "the registry"}`, fields: [{ name: "value", label, options, value: current }], submit: "Save", run });
+  return ask({
+    title: `${label} of ${subject ?? "the registry"}`, fields: [{ name: "value", label, options, value: current }], submit: "Save",
+    run: ({ value }, change) => change("schema-configure", { subject, setting, value: value === INHERITED ? null : value, seen: current }),
+    done: `The ${setting} is saved.`,
+  });
 }

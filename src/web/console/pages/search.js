@@ -14,7 +14,7 @@ const LISTED_MAX = 7;
  * @typedef {object} Kind
  * @property {string} title
  * @property {import("./icons.js").IconName} picture
- * @property {() => Promise<string[]>} names asks the node for all names
+ * @property {(read: Read) => Promise<string[]>} names asks the node for all names
  * @property {(name: string) => string} address
  */
 
@@ -29,33 +29,36 @@ const KINDS = [
   {
     title: "Topics",
     picture: "layers",
-    names: async () => (await call("topics")).topics.map((topic) => topic.name),
+    names: async (read) => (await read("topics")).topics.map((topic) => topic.name),
     address: (name) => to("topics", name),
   },
   {
     title: "Groups",
     picture: "people",
-    names: async () => (await call("groups")).groups.map((group) => group.group),
+    names: async (read) => (await read("groups")).groups.map((group) => group.group),
     address: (name) => to("groups", name),
   },
   { title: "Users", picture: "shield", names: principals, address: (name) => to("security", "permissions", name) },
   {
     title: "Subjects",
     picture: "braces",
-    names: async () => (await call("schemas")).subjects?.map((subject) => subject.subject) ?? [],
+    names: async (read) => (await read("schemas")).subjects?.map((subject) => subject.subject) ?? [],
     address: (name) => to("schemas", name),
   },
   {
     title: "Tenants",
     picture: "building",
-    names: async () => Object.values((await call("tenants")).brokers).flat().map((tenant) => tenant.prefix),
+    names: async (read) => Object.values((await read("tenants")).brokers).flat().map((tenant) => tenant.prefix),
     address: (prefix) => to("tenants", prefix),
   },
 ];
 
-/** The users that have a password, and all principals that ACLs name. */
-async function principals() {
-  const [{ users }, { acls }] = await Promise.all([call("users"), call("acls")]);
+/**
+ * The users that have a password, and all principals that ACLs name.
+ * @param {Read} read
+ */
+async function principals(read) {
+  const [{ users }, { acls }] = await Promise.all([read("users"), read("acls")]);
   return [...users.map(({ user }) => `User:${user}`), ...(acls ?? []).map((acl) => acl.principal)];
 }
 
@@ -88,7 +91,7 @@ export function openSearch() {
   /** @type {Map<Kind, string[]>} */
   const names = new Map();
   /**
-   * Why some kinds are missing. A missing permission is not worth a word.
+   * Why some names are missing. A missing permission is not worth a word.
    * @type {string[]}
    */
   const failures = [];
@@ -114,7 +117,7 @@ export function openSearch() {
     select(selected);
 
     if (names.size < KINDS.length) state.textContent = "Loading …";
-    else if (failures.length > 0) state.textContent = failures.join(" ");
+    else if (failures.length > 0) state.textContent = [...new Set(failures)].join(" ");
     else state.textContent = list.children.length > 0 ? "" : "Nothing that you may see has this name.";
   }
 
@@ -153,8 +156,14 @@ export function openSearch() {
 
   /** @param {Kind} kind */
   async function load(kind) {
+    /** @type {Read} */
+    const read = async (name, body) => {
+      const answer = await call(name, body);
+      failures.push(...answer.lacks ?? []);
+      return answer;
+    };
     try {
-      names.set(kind, [...new Set(await kind.names())]);
+      names.set(kind, [...new Set(await kind.names(read))]);
     } catch (/** @type {any} */ error) {
       names.set(kind, []);
       if (!error.code?.endsWith("AUTHORIZATION_FAILED")) failures.push(`${kind.title} are missing: ${error.message}`);

@@ -1,60 +1,51 @@
 // ACLs, users with passwords of their own (SCRAM), and the tabs for roles, groups and permissions.
 
 import { aclTable, noAcls, principalLink } from "./acls.js";
-import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { h, heading, later, note, panel, tabs } from "./dom.js";
+import { action, ask } from "./dialog.js";
+import { heading, panel, tabs } from "./dom.js";
+import { live } from "./live.js";
 import { permissions } from "./permissions.js";
 import { principals } from "./roles.js";
 import { table } from "./table.js";
 
 const TABS = [["", "ACLs and users"], ["roles", "Roles"], ["groups", "Groups of users"], ["permissions", "What may a user do?"]];
 const MECHANISMS = ["SCRAM-SHA-512", "SCRAM-SHA-256"];
+const PASSWORD = { name: "password", label: "Password", type: "password", required: true };
 
-/** @param {Changed} again */
-async function acls(again) {
-  const { acls, presets, policy } = await call("acls");
-  return acls ? aclTable(acls, presets, again) : noAcls(policy);
+function addUser() {
+  const fields = [{ name: "user", label: "User", required: true }, PASSWORD, { name: "mechanism", label: "Mechanism", options: MECHANISMS }];
+  return ask({
+    title: "Add a user", fields, submit: "Save", done: "The user is saved.",
+    run: (values, change) => change("user-set", { ...values, user: values.user.trim(), exists: false }),
+  });
 }
 
-/**
- * @param {string} user
- * @param {string[]} mechanisms
- * @param {Changed} again
- */
-async function setUser(user, mechanisms, again) {
-  const fields = [
-    { name: "user", label: "User", value: user, required: true },
-    { name: "password", label: "Password", type: "password", required: true },
-    { name: "mechanism", label: "Mechanism", options: mechanisms },
-  ];
-  /** @param {Texts} values */
-  const run = (values) => call("user-set", values);
-  const text = "This replaces every password that the user has. Connections with an old one end after five minutes.";
-  if (await ask({ title: user ? "Change the password" : "Add a user", text, fields, submit: "Save", run })) again("The user is saved.");
+/** @param {Credentials} row */
+function changePassword({ user, mechanism }) {
+  const text = `This replaces every password that ${user} has. Connections with an old one end after five minutes.`;
+  return ask({
+    title: "Change the password", text, fields: [PASSWORD], submit: "Save", done: "The password is changed.",
+    run: ({ password }, change) => change("user-set", { user, mechanism, password, exists: true }),
+  });
 }
 
-/**
- * @param {string} user
- * @param {string} mechanism
- * @param {Changed} again
- */
-async function removeUser(user, mechanism, again) {
+/** @param {Credentials} row */
+function deletePassword({ user, mechanism }) {
   const text = `${user} cannot log in by ${mechanism} any more, and those connections end. ` +
     "With its last password, a user loses its delegation tokens.";
-  if (await ask({ title: "Delete the password", text, submit: "Delete", danger: true, run: () => call("user-delete", { user, mechanism }) })) {
-    again("The password is deleted.");
-  }
+  return ask({
+    title: "Delete the password", text, submit: "Delete", danger: true, done: "The password is deleted.",
+    run: (_, change) => change("user-delete", { user, mechanism }),
+  });
 }
 
-/** @param {Changed} again */
-async function users(again) {
-  const { users } = await call("users");
+/** @param {Answers["users"]} answer */
+function users({ users }) {
   const rows = users.flatMap(({ user, mechanisms }) => mechanisms.map((mechanism) => ({ user, mechanism })));
   /** @param {Credentials} row */
-  const actions = ({ user, mechanism }) => [
-    h("button", { onclick: () => setUser(user, [mechanism], again), "aria-label": `Change the password of ${user}` }, "Change password"), " ",
-    h("button", { onclick: () => removeUser(user, mechanism, again), "aria-label": `Delete ${user}` }, "Delete"),
+  const actions = (row) => [
+    action("Change password", () => changePassword(row), { "aria-label": `Change the password of ${row.user}` }), " ",
+    action("Delete", () => deletePassword(row), { "aria-label": `Delete ${row.user}` }),
   ];
   /** @type {Column<Credentials>[]} */
   const columns = [
@@ -62,38 +53,22 @@ async function users(again) {
     { title: "Mechanism", value: (row) => row.mechanism },
     { title: "", show: actions },
   ];
-  const tools = [h("button", { class: "main right", onclick: () => setUser("", MECHANISMS, again) }, "Add a user")];
-  return table({ label: "users", columns, rows, tools, empty: "No user has a SCRAM password." });
+  const tools = [action("Add a user", addUser, { class: "main right" })];
+  return table({ label: "users", columns, rows, key: JSON.stringify, tools, empty: "No user has a SCRAM password." });
 }
 
-/**
- * A part of the page that is drawn again after each change that it makes.
- * @param {(changed: Changed) => Promise<Child>} make
- */
-function changing(make) {
-  /** @type {Later} */
-  const place = later(() => make((text) => {
-    note(text);
-    // The broker shows a change a moment after the controller has accepted it.
-    setTimeout(place.again, 300);
-  }));
-  return place;
-}
-
-/**
- * @param {HTMLElement} main
- * @param {string[]} path
- */
-export async function show(main, [tab, name]) {
-  /** @type {Record<string, (changed: Changed) => Promise<Child>>} */
+/** @param {string[]} path */
+export function show([asked, name]) {
+  const tab = TABS.some(([known]) => known === asked) ? asked : "";
+  /** @type {Record<string, () => Child>} */
   const parts = {
-    roles: (changed) => principals("Role", name, changed),
-    groups: (changed) => principals("Group", name, changed),
+    "": () => [
+      panel("ACLs", live("acls", {}, ({ acls, presets, policy }) => (acls ? aclTable(acls, presets) : noAcls(policy)))),
+      panel("Users", live("users", {}, users)),
+    ],
+    roles: () => live("acls", {}, (answer) => principals("Role", name, answer)),
+    groups: () => live("acls", {}, (answer) => principals("Group", name, answer)),
     permissions: () => permissions(name),
   };
-  const isPart = Object.hasOwn(parts, tab);
-  const places = (isPart ? [parts[tab]] : [acls, users]).map(changing);
-  main.append(heading("Security", { text: "Who may do what." }), tabs(TABS, isPart ? tab : "", "security"),
-    ...(isPart ? places : [panel("ACLs", places[0]), panel("Users", places[1])]));
-  return Promise.all(places.map((place) => place.ready));
+  return [heading("Security", { text: "Who may do what." }), tabs(TABS, tab, "security"), parts[tab]()];
 }

@@ -2,7 +2,6 @@
 
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
-import { note } from "./dom.js";
 import { schemaType } from "./format.js";
 import { pairs } from "./typed.js";
 
@@ -10,9 +9,9 @@ const TOMBSTONE = "Null: a tombstone";
 /** So many schemas of the listed records are offered. */
 const LISTED_MAX = 10;
 
-/** @param {Answers["message-send"]} sent */
-function report({ partition, offset }) {
-  note(`The record has offset ${offset} in partition ${partition}.`);
+/** @param {Changes["message-send"]} sent */
+function done({ partition, offset }) {
+  return `The record has offset ${offset} in partition ${partition}.`;
 }
 
 /**
@@ -61,11 +60,10 @@ function formats(part, schemas, mustChoose) {
 
 /**
  * @param {string} topic
- * @param {number[]} partitions
  * @param {Message[]} records those in the list
  */
-export async function send(topic, partitions, records) {
-  const offered = await call("message-schemas", { topic });
+export async function send(topic, records) {
+  const [{ id, partitions }, offered] = await Promise.all([call("topic", { topic }), call("message-schemas", { topic })]);
   /** @param {PieceName} part */
   const formatsOf = async (part) => {
     const schemas = [...offered[part], ...await listedSchemas(records, part, offered[part])];
@@ -82,23 +80,26 @@ export async function send(topic, partitions, records) {
     return (await call("message-sample", encoding.schema)).text;
   };
   const fields = [
-    { name: "partition", label: "Partition", options: ["by the key", ...partitions.map(String)] },
+    { name: "partition", label: "Partition", options: ["by the key", ...partitions.map((_, number) => String(number))] },
     ...keys.fields,
     { name: "key", label: "Key", hint: "Empty: no key" },
     ...values.fields,
     { name: "value", label: "Value", type: "long", rows: 5, sample: values.hasSchemas ? sample : undefined },
     { name: "headers", label: "Headers", type: "long", rows: 2, hint: "One a line, such as trace=42" },
   ];
-  /** @param {Texts} typed */
-  const run = async (typed) => {
+  /**
+   * @param {Texts} typed
+   * @param {Change} change
+   */
+  const run = (typed, change) => {
     const isTombstone = typed.valueAs === TOMBSTONE;
     if (isTombstone && (!typed.key || typed.value)) throw new Error("A tombstone needs a key, and has no value.");
-    report(await call("message-send", {
-      topic, partition: typed.partition === "by the key" ? null : Number(typed.partition), headers: pairs(typed.headers),
+    return change("message-send", {
+      topic, id, partition: typed.partition === "by the key" ? null : Number(typed.partition), headers: pairs(typed.headers),
       key: typed.key || null, keyAs: keys.encoding(typed), value: isTombstone ? null : typed.value, valueAs: values.encoding(typed),
-    }));
+    });
   };
-  return ask({ title: "Send a record", fields, submit: "Send", run });
+  return ask({ title: "Send a record", fields, submit: "Send", run, done });
 }
 
 /**
@@ -113,6 +114,8 @@ export function sendAgain(topic, { partition, offset, timestamp, transaction }, 
   const text = tombstone
     ? `Partition ${partition} gets a record with the key of offset ${offset} and no value. In a compacted topic, this deletes the key's records.`
     : `Partition ${partition} gets a record with the same key, value and headers as offset ${offset}, and the present time.${outside}`;
-  const run = async () => report(await call("message-send-again", { topic, partition, offset, timestamp, tombstone }));
-  return ask({ title: tombstone ? "Send a tombstone" : "Send the record again", text, submit: "Send", danger: tombstone, run });
+  return ask({
+    title: tombstone ? "Send a tombstone" : "Send the record again", text, submit: "Send", danger: tombstone, done,
+    run: (_, change) => change("message-send-again", { topic, partition, offset, timestamp, tombstone }),
+  });
 }

@@ -1,10 +1,12 @@
 // Settings of a topic or a broker, with the place that each comes from.
 
 import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { h, note } from "./dom.js";
+import { action, ask, warning } from "./dialog.js";
+import { h } from "./dom.js";
 import { inUnits, LONG_MAX } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
+import { amounts, decimal, integer } from "./typed.js";
 
 /**
  * Kafka's numbers of the places. Their order puts what somebody has set before the defaults.
@@ -16,48 +18,103 @@ const SOURCES = {
 };
 const OWN = { topic: 1, broker: 2, loggers: 6 };
 const LEVELS = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
+/** Kafka's numbers of the types of settings. */
+const [BOOLEAN, WHOLE_NUMBERS, DOUBLE] = [1, [3, 4, 5], 6];
+/** The settings that delete records when they are lowered, and those that may do so with any change. */
+const LIMIT = /^(log\.)?retention\.(ms|bytes)$/;
+const POLICY = /^(log\.)?cleanup\.policy$/;
+
+/** @typedef {{ type: keyof typeof OWN, name: string }} Owner */
+
+/**
+ * A limit in words, with its unit however small it is.
+ * @param {string} name
+ * @param {string} value
+ */
+function inWords(name, value) {
+  return inUnits(name, value) || `${value} ${name.endsWith(".ms") ? "milliseconds" : "bytes"}`;
+}
+
+/**
+ * Says what is lost if `config` gets `value`; nothing if the change is harmless.
+ * @param {Config} config
+ * @param {string} value
+ */
+function loss({ name, value: present }, value) {
+  if (POLICY.test(name)) return value !== present && `With the policy ${value}, the brokers may delete records that they have kept so far.`;
+
+  /** @param {string | null} text */
+  const limit = (text) => (text === null || Number(text) < 0 ? Infinity : Number(text));
+  if (!(limit(value) < limit(present))) return false;
+  const lowered = `${name} becomes ${inWords(name, value)}${present === null ? "" : `, in place of ${inWords(name, present)}`}.`;
+  if (name === "undo.window.ms") return `${lowered} Older deletions can then no longer be undone.`;
+  return LIMIT.test(name) && `${lowered} The records beyond that are deleted.`;
+}
+
+/**
+ * What the node needs to refuse a change of a setting, or of a topic, that is no longer the one on the page.
+ * @param {Owner} owner
+ * @param {Config} config
+ */
+async function asSeen(owner, config) {
+  const id = owner.type === "topic" ? (await call("topic", { topic: owner.name })).id : null;
+  return { ...owner, id, seen: { [config.name]: config.value } };
+}
+
+/**
+ * @param {Owner} owner
+ * @param {Config} config
+ */
+async function edit(owner, config) {
+  const { name, configType } = config;
+  const seen = await asSeen(owner, config);
+  const options = owner.type === "loggers" ? LEVELS : configType === BOOLEAN ? ["true", "false"] : null;
+  const type = config.isSensitive ? "password" : config.value?.includes("\n") ? "long" : "text";
+  const fields = [{ name: "value", label: name, value: config.value ?? "", type, options, hint: config.documentation }];
+
+  /** @param {Texts} typed */
+  async function preview(typed) {
+    let value = (await amounts({ [name]: typed.value }))[name];
+    if (WHOLE_NUMBERS.includes(configType)) value = String(integer(value));
+    if (configType === DOUBLE && !Number.isFinite(Number(value))) decimal(value);
+    const lost = loss(config, value);
+    return { shown: lost && warning(lost), value };
+  }
+  return ask({
+    title: "Change a setting", fields, submit: "Save", preview, done: `${name} is changed.`,
+    run: (_, change, { value }) => change("configs-alter", { ...seen, configs: { [name]: value } }),
+  });
+}
+
+/**
+ * @param {Owner} owner
+ * @param {Config} config
+ */
+async function remove(owner, config) {
+  const { name } = config;
+  const seen = await asSeen(owner, config);
+  const mayDelete = LIMIT.test(name) || POLICY.test(name);
+  const text = `${name} falls back to its inherited or default value.${mayDelete ? " If that keeps less, records are deleted." : ""}`;
+  return ask({
+    title: "Remove a setting", text, submit: "Remove", danger: mayDelete, done: `${name} is removed.`,
+    run: (_, change) => change("configs-alter", { ...seen, configs: { [name]: null } }),
+  });
+}
 
 /**
  * @param {keyof typeof OWN} type
  * @param {string} name
  */
-export async function settings(type, name) {
-  const load = async () => (await call("configs", { type, name: String(name) })).configs;
-  /**
-   * @param {Config} config
-   * @param {string | null} value
-   */
-  const change = async (config, value) => {
-    await call("configs-alter", { type, name: String(name), configs: { [config.name]: value } });
-    // The broker shows a change a moment after the controller has accepted it.
-    setTimeout(async () => shown.update(await load()), 300);
-  };
-
-  /** @param {Config} config */
-  async function edit(config) {
-    const options = type === "loggers" ? LEVELS : config.configType === 1 ? ["true", "false"] : null;
-    const kind = config.isSensitive ? "password" : config.value?.includes("\n") ? "long" : "text";
-    const fields = [{ name: "value", label: config.name, value: config.value ?? "", type: kind, options, hint: config.documentation }];
-    /** @param {Texts} values */
-    const run = ({ value }) => change(config, value);
-    if (await ask({ title: "Change a setting", fields, submit: "Save", run })) note(`${config.name} is changed.`);
-  }
-
-  /** @param {Config} config */
-  async function reset(config) {
-    const text = `${config.name} falls back to its inherited or default value.`;
-    const run = () => change(config, null);
-    if (await ask({ title: "Remove a setting", text, submit: "Remove", run })) note(`${config.name} is removed.`);
-  }
-
+export function settings(type, name) {
+  const owner = { type, name };
   /** @param {Config} config */
   const value = (config) => (config.isSensitive ? "hidden" : config.value ?? "–");
   /** @param {Config} config */
   const isOwn = (config) => config.configSource === OWN[type];
   /** @param {Config} config */
   const actions = (config) => !config.readOnly && [
-    h("button", { onclick: () => edit(config), "aria-label": `Change ${config.name}` }, "Change"), " ",
-    isOwn(config) && h("button", { onclick: () => reset(config), "aria-label": `Remove ${config.name}` }, "Remove"),
+    action("Change", () => edit(owner, config), { "aria-label": `Change ${config.name}` }), " ",
+    isOwn(config) && action("Remove", () => remove(owner, config), { "aria-label": `Remove ${config.name}` }),
   ];
   /** @param {Config} config */
   const source = (config) => SOURCES[config.configSource] ?? "–";
@@ -70,6 +127,5 @@ export async function settings(type, name) {
       show: (config) => h("span", { class: source(config) === "default" && "faint" }, source(config)) },
     { title: "", show: (config) => actions(config) || "" },
   ];
-  const shown = table({ label: `settings of ${type} ${name}`, columns, rows: await load(), sort: 2, perPage: 400 });
-  return shown;
+  return live("configs", owner, ({ configs }) => table({ label: `settings of ${type} ${name}`, columns, rows: configs, sort: 2, perPage: 400 }));
 }

@@ -8,7 +8,7 @@ import { themeSwitch } from "./theme.js";
  * @typedef {object} Page
  * @property {string} path the first part of the page's address
  * @property {string} title
- * @property {string} file the module, which has `show(main, path, signal)`
+ * @property {string} file the module, whose `show(path, signal)` returns the page's content
  * @property {import("./icons.js").IconName} picture
  */
 

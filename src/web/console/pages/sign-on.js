@@ -20,7 +20,7 @@ export function signOnControl(address, failed) {
     try {
       const { url, attempt } = await call("sign-on");
       const state = new URL(url).searchParams.get("state");
-      sessionStorage.setItem(KEY, JSON.stringify({ attempt, state, hash: location.hash }));
+      sessionStorage.setItem(KEY, JSON.stringify({ attempt, state, hash: location.hash, place: history.state }));
       location.assign(url);
     } catch (/** @type {any} */ error) {
       failed(error);
@@ -38,7 +38,7 @@ export async function finishSignOn() {
   // The code leaves the address, and the page that was asked for comes back.
   const own = new URL(location.href);
   [own.search, own.hash] = ["", isOwn ? begun.hash : ""];
-  history.replaceState(null, "", own);
+  history.replaceState(isOwn ? begun.place : null, "", own);
   if (!isOwn) throw new Error("This login did not begin in this tab. Try again.");
   sessionStorage.removeItem(KEY);
   if (answer.has("error")) {

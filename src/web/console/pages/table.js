@@ -1,4 +1,4 @@
-// Tables that can be searched, sorted and paged.
+// Tables that can be searched, sorted and paged. A table must be in a part of live.js, which draws it again for that.
 
 import { h, redraw } from "./dom.js";
 import { ascending, number } from "./format.js";
@@ -10,6 +10,11 @@ const FEW = 10;
  * @type {Map<string, TableState>}
  */
 const remembered = new Map();
+
+/** Forgets the searches: another user may come. */
+export function forgetTables() {
+  remembered.clear();
+}
 
 /** @param {unknown} value */
 function isNumber(value) {
@@ -29,28 +34,22 @@ function compare(a, b) {
 
 /**
  * `columns` have a `title`, a `value(row)` to sort by, and perhaps `show(row)` for the cell and `number` for figures.
- * The first column names the row. `tools` stand beside the search. `update(rows)` shows other rows in the same way.
+ * The first column names the row, unless there is a `key(row)`. `tools` stand beside the search. `onPage` gets the rows
+ * that are about to be drawn, for the columns that cost a request for each.
  * @template Row
  * @param {TableOptions<Row>} options
  */
-export function table({ label, columns, rows, sort = 0, down = false, tools = [], empty = "Nothing here.", perPage = 100 }) {
+export function table({ label, columns, rows, key, onPage, sort = 0, down = false, tools = [], empty = "Nothing here.", perPage = 100 }) {
   const state = remembered.get(label) ?? { find: "", sort, down, page: 0 };
   remembered.set(label, state);
-  const head = h("tr");
-  const body = h("tbody");
-  const pages = h("div", { class: "bar pages" });
-  /** @type {HTMLInputElement} */
-  const search = h("input", {
-    type: "search", placeholder: "Search", "aria-label": `Search ${label}`, value: state.find, "data-search": true,
-    oninput: () => change({ find: search.value, page: 0 }),
-  });
 
-  const bar = h("div", { class: "bar" }, search, tools);
-
-  /** @param {Partial<TableState>} changes */
-  function change(changes) {
+  /**
+   * @param {Event} event
+   * @param {Partial<TableState>} changes
+   */
+  function change(event, changes) {
     Object.assign(state, changes);
-    redraw(tableElement, draw);
+    redraw(event);
   }
 
   /**
@@ -60,8 +59,8 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
   function heading(column, at) {
     const isSorted = state.sort === at;
     const direction = state.down ? "descending" : "ascending";
-    const press = () => change({ sort: at, down: isSorted ? !state.down : Boolean(column.number), page: 0 });
-    const attributes = { scope: "col", class: at > 0 && column.number && "number", "aria-sort": isSorted && direction };
+    const press = (/** @type {Event} */ event) => change(event, { sort: at, down: isSorted ? !state.down : Boolean(column.number), page: 0 });
+    const attributes = { key: at, scope: "col", class: at > 0 && column.number && "number", "aria-sort": isSorted && direction };
     return h("th", attributes, column.value ? h("button", { onclick: press }, column.title) : column.title);
   }
 
@@ -88,44 +87,38 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
     return found.sort((a, b) => sign * compare(by(a), by(b)));
   }
 
-  function draw() {
-    const found = chosen();
-    const last = Math.max(0, Math.ceil(found.length / perPage) - 1);
-    state.page = Math.min(state.page, last);
-    const from = state.page * perPage;
-    const here = found.slice(from, from + perPage);
-    head.replaceChildren(...columns.map(heading));
-    body.replaceChildren(...here.map((row) => h("tr", {}, columns.map((column, at) => cell(row, column, at)))));
-    if (here.length === 0) {
-      const text = rows.length === 0 ? empty : "Nothing matches the search.";
-      body.append(h("tr", {}, h("td", { colspan: columns.length, class: "empty" }, text)));
-    }
-    /**
-     * @param {number} by
-     * @param {string} title
-     * @param {boolean} isPossible
-     */
-    const turn = (by, title, isPossible) =>
-      h("button", { onclick: () => change({ page: state.page + by }), disabled: !isPossible }, title);
-    pages.replaceChildren(
-      h("span", { class: "faint" },
-        `${number(from + /** @type {any} */ (here.length > 0))}–${number(from + here.length)} of ${
-          number(found.length)}`),
-      turn(-1, "Previous", state.page > 0),
-      turn(1, "Next", state.page < last),
-    );
-    pages.hidden = found.length <= perPage;
-    // Few rows need no search.
-    search.hidden = rows.length <= FEW && !state.find;
-    bar.hidden = search.hidden && tools.length === 0;
+  /**
+   * @param {number} by
+   * @param {string} title
+   * @param {boolean} isPossible
+   */
+  function turn(by, title, isPossible) {
+    const onclick = (/** @type {Event} */ event) => change(event, { page: state.page + by });
+    return h("button", { onclick, disabled: !isPossible }, title);
   }
 
-  draw();
-  const tableElement = h("table", { class: "list", "aria-label": label }, h("thead", {}, head), body);
-  const element = /** @type {Table<Row>} */ (h("div", {}, bar, h("div", { class: "scroll" }, tableElement), pages));
-  element.update = (newer) => {
-    rows = newer;
-    redraw(tableElement, draw);
-  };
-  return element;
+  const found = chosen();
+  const last = Math.max(0, Math.ceil(found.length / perPage) - 1);
+  state.page = Math.min(state.page, last);
+  const from = state.page * perPage;
+  const here = found.slice(from, from + perPage);
+  onPage?.(here);
+
+  const body = h("tbody", {},
+    here.map((row) => h("tr", { key: String((key ?? columns[0].value)?.(row)) }, columns.map((column, at) => cell(row, column, at)))),
+    here.length === 0 && h("tr", {}, h("td", { colspan: columns.length, class: "empty" }, rows.length === 0 ? empty : "Nothing matches the search.")));
+  const pages = h("div", { class: "bar pages", hidden: found.length <= perPage },
+    h("span", { class: "faint" }, `${number(from + Math.sign(here.length))}–${number(from + here.length)} of ${number(found.length)}`),
+    turn(-1, "Previous", state.page > 0),
+    turn(1, "Next", state.page < last));
+  // Few rows need no search, unless the reader has begun one.
+  const hasSearch = rows.length > FEW || Boolean(state.find);
+  const search = h("input", {
+    type: "search", placeholder: "Search", "aria-label": `Search ${label}`, value: state.find, "data-search": true, hidden: !hasSearch,
+    oninput: (/** @type {Event & { target: HTMLInputElement }} */ event) => change(event, { find: event.target.value, page: 0 }),
+  });
+  return h("div", { key: label },
+    h("div", { class: "bar", hidden: !hasSearch && tools.length === 0 }, search, tools),
+    h("div", { class: "scroll" }, h("table", { class: "list", "aria-label": label }, h("thead", {}, h("tr", {}, columns.map(heading))), body)),
+    pages);
 }

@@ -1,7 +1,7 @@
 // The Iceberg tables of the cluster's topics, and how far each is written.
 
-import { call } from "./api.js";
-import { every, h, heading, later, panel, withCode } from "./dom.js";
+import { h, heading, panel, withCode } from "./dom.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
 
 /** @type {Column<IcebergTable>[]} */
@@ -17,22 +17,15 @@ const COLUMNS = [
   { title: "Folder", value: (one) => one.entry?.folder },
 ];
 
-async function list() {
-  const rows = await call("tables");
+/** @param {Answers["tables"]} answer */
+function list({ tables: rows }) {
   const problems = rows.flatMap((one) => one.problems);
   const lines = problems.map(({ severity, text }) => h("p", { class: severity === "notice" ? "callout warn" : "callout bad" }, withCode(text)));
   const empty = "There are no tables. A topic gets one with the setting iceberg.mode.";
-  return h("div", {}, ...lines, table({ label: "tables", columns: COLUMNS, rows, empty }));
+  return [lines, table({ label: "tables", columns: COLUMNS, rows, empty })];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
-  const place = later(list);
-  every(10_000, signal, place.refresh);
-  main.append(heading("Tables", { text: "The Iceberg tables of topics." }), panel("", place));
-  return place.ready;
+export function show() {
+  const text = "The Iceberg tables of topics.";
+  return [heading("Tables", { text }), panel("", live("tables", {}, list))];
 }

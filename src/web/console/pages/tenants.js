@@ -1,24 +1,24 @@
 // Tenants: prefixes of topic names with limits on disk space and partitions. The figures are those of `vltava tenants`.
 
 import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { every, h, heading, later, link, note, panel } from "./dom.js";
+import { action, ask, warning } from "./dialog.js";
+import { h, heading, link, panel } from "./dom.js";
 import { bytes, number } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
-import { integer, size } from "./typed.js";
+import { amounts, integer } from "./typed.js";
 
 /** From this share of a limit on, the brokers warn. */
 const NEARLY_FULL = 0.9;
 
 /**
- * Asks for the tenants that the reader may see. Each has the figures of the broker on which it uses the most disk
- * space, because the limit applies to each broker. `missing` says why some brokers have given none.
+ * Each tenant with the figures of the broker on which it uses the most disk space, because the limit applies to each.
+ * @param {Answers["tenants"] | undefined} answer
  */
-export async function loadTenants() {
-  const { brokers, missing } = await call("tenants");
+export function fullestTenants(answer) {
   /** @type {Map<string, TenantUse>} */
   const fullest = new Map();
-  for (const [broker, tenants] of Object.entries(brokers)) {
+  for (const [broker, tenants] of Object.entries(answer?.brokers ?? {})) {
     for (const tenant of tenants) {
       const other = fullest.get(tenant.prefix);
       if (other && other.bytes >= tenant.bytes) continue;
@@ -26,7 +26,7 @@ export async function loadTenants() {
       fullest.set(tenant.prefix, { ...tenant, broker, isFull });
     }
   }
-  return { tenants: [...fullest.values()], brokers, missing };
+  return [...fullest.values()];
 }
 
 /**
@@ -74,44 +74,50 @@ function state({ isFull, bytes: used, bytes_max: limit }) {
 /**
  * Asks for the limits of `tenant`, or of a new one, and sets them for all brokers.
  * @param {TenantUse | null} tenant
- * @param {Action} again
  */
-async function editLimits(tenant, again) {
+async function editLimits(tenant) {
+  // The refusal of the change names the permission that it needs.
+  const { configs } = await call("configs", { type: "broker", name: "" }).catch((error) => {
+    if (error.status !== 403) throw error;
+    return { configs: /** @type {Config[]} */ ([]) };
+  });
+  /** @param {string} key */
+  const present = (key) => configs.find((config) => config.name === key)?.value ?? null;
+  /** @param {string} prefix */
+  const keysOf = (prefix) => [`quota.disk.${prefix}`, `quota.partitions.${prefix}`];
+  const [disk, partitions] = tenant ? keysOf(tenant.prefix).map(present) : [];
   const fields = [
     ...(tenant ? [] : [{ name: "prefix", label: "Prefix of its topics", placeholder: "shop.", required: true }]),
-    { name: "disk", label: "Disk space on each broker", value: String(tenant?.bytes_max ?? ""), hint: "Bytes, or a size such as 10GiB. Empty: no limit" },
-    { name: "partitions", label: "Partitions", value: String(tenant?.partitions_max ?? ""), hint: "In the whole cluster. Empty: no limit" },
+    { name: "disk", label: "Disk space on each broker", value: disk ?? "", hint: "Bytes, or a size such as 10GiB. Empty: no limit" },
+    { name: "partitions", label: "Partitions", value: partitions ?? "", hint: "In the whole cluster. Empty: no limit" },
   ];
 
-  /** @param {Texts} values */
-  function run({ prefix, disk, partitions }) {
-    const name = tenant?.prefix ?? prefix.trim();
-    const limits = [
-      [`quota.disk.${name}`, disk.trim() ? String(size(disk)) : null],
-      [`quota.partitions.${name}`, partitions.trim() ? String(integer(partitions)) : null],
-    ];
-    // The prefix of a new tenant may exist already, and an empty field must not remove its limit unseen.
-    const changes = tenant ? limits : limits.filter(([, value]) => value !== null);
-    if (changes.length === 0) throw new Error("Give at least one limit.");
-    return call("configs-alter", { type: "broker", name: "", configs: Object.fromEntries(changes) });
+  /** @param {Texts} typed */
+  async function preview(typed) {
+    const prefix = tenant?.prefix ?? typed.prefix.trim();
+    const keys = keysOf(prefix);
+    if (!tenant && keys.some(present)) throw new Error(`The tenant ${prefix} exists: use Change limits in its row.`);
+    if (!tenant && !typed.disk.trim() && !typed.partitions.trim()) throw new Error("Give at least one limit.");
+
+    const [diskKey, partitionsKey] = keys;
+    const size = (await amounts({ [diskKey]: typed.disk }))[diskKey];
+    const limits = { [diskKey]: size || null, [partitionsKey]: typed.partitions.trim() ? String(integer(typed.partitions)) : null };
+    const becomesFull = tenant && !tenant.isFull && size !== "" && Number(size) <= tenant.bytes;
+    return {
+      shown: becomesFull && warning(`The tenant uses ${bytes(tenant.bytes)} already, so the brokers will refuse its records.`),
+      alteration: { type: "broker", name: "", configs: limits, seen: Object.fromEntries(keys.map((key) => [key, present(key)])) },
+    };
   }
-
-  const title = tenant ? `Limits of ${tenant.prefix}` : "Add a tenant";
-  const text = "If a file for vltava apply declares these limits, its next run sets them back.";
-  if (!await ask({ title, text, fields, submit: "Save", run })) return;
-  note("The limits are saved.");
-  // The brokers measure their tenants twice a second.
-  setTimeout(again, 1000);
+  return ask({
+    title: tenant ? `Limits of ${tenant.prefix}` : "Add a tenant",
+    text: "If a file for vltava apply declares these limits, its next run sets them back.",
+    fields, submit: "Save", preview, done: "The limits are saved.",
+    run: (_, change, { alteration }) => change("configs-alter", alteration),
+  });
 }
 
-/** @param {Record<string, string>} missing */
-function missingBrokers(missing) {
-  return Object.entries(missing).map(([broker, why]) => h("p", { class: "callout warn" }, `Broker ${broker} is left out: ${why}.`));
-}
-
-/** @param {Action} again */
-async function allTenants(again) {
-  const { tenants, missing } = await loadTenants();
+/** @param {Answers["tenants"]} answer */
+function allTenants(answer) {
   /** @type {Column<TenantUse>[]} */
   const columns = [
     { title: "Tenant", value: (tenant) => tenant.prefix, show: (tenant) => link(tenant.prefix, "tenants", tenant.prefix) },
@@ -120,24 +126,24 @@ async function allTenants(again) {
     { title: "Partitions", value: (tenant) => tenant.partitions, show: (tenant) => usage(tenant.partitions, tenant.partitions_max, number) },
     {
       title: "",
-      show: (tenant) => h("button", { onclick: () => editLimits(tenant, again), "aria-label": `Change the limits of ${tenant.prefix}` }, "Change limits"),
+      show: (tenant) => action("Change limits", () => editLimits(tenant), { "aria-label": `Change the limits of ${tenant.prefix}` }),
     },
   ];
   const empty = "No tenant that you may see has limits.";
-  return [...missingBrokers(missing), panel("", table({ label: "tenants", columns, rows: tenants, empty }))];
+  return panel("", table({ label: "tenants", columns, rows: fullestTenants(answer), empty }));
 }
 
 /**
  * One tenant: its limits, its use of each broker, and its topics.
  * @param {string} prefix
- * @param {Action} again
+ * @param {Answers["tenants"]} answer
+ * @param {Also} also
  */
-async function oneTenant(prefix, again) {
-  const [{ tenants, brokers, missing }, { topics }] = await Promise.all([loadTenants(), call("topics")]);
-  const tenant = tenants.find((one) => one.prefix === prefix);
+function oneTenant(prefix, answer, also) {
+  const tenant = fullestTenants(answer).find((one) => one.prefix === prefix);
   if (!tenant) throw new Error(`No tenant that you may see has the prefix ${prefix}`);
 
-  const uses = Object.entries(brokers).flatMap(([broker, all]) => all.filter((one) => one.prefix === prefix).map((one) => ({ ...one, broker })));
+  const uses = Object.entries(answer.brokers).flatMap(([broker, all]) => all.filter((one) => one.prefix === prefix).map((one) => ({ ...one, broker })));
   /** @type {Column<Tenant & { broker: string }>[]} */
   const useColumns = [
     { title: "Broker", value: (use) => use.broker, show: (use) => `Broker ${use.broker}` },
@@ -149,35 +155,21 @@ async function oneTenant(prefix, again) {
     { title: "Partitions", value: (topic) => topic.partitions, number: true },
     { title: "Replicas", value: (topic) => topic.replicas, number: true },
   ];
-  const ownTopics = topics.filter((topic) => topic.name.startsWith(prefix));
+  const ownTopics = also("the topics", "topics")?.topics.filter((topic) => topic.name.startsWith(prefix));
 
   return [
     tenant.isFull && fullTenantNotice(tenant),
-    ...missingBrokers(missing),
-    h("div", { class: "bar" }, state(tenant), h("button", { class: "right", onclick: () => editLimits(tenant, again) }, "Change limits")),
+    h("div", { class: "bar" }, state(tenant), action("Change limits", () => editLimits(tenant), { class: "right" })),
     h("div", { class: "pair" },
       panel("Disk space", table({ label: `disk space of ${prefix}`, columns: useColumns, rows: uses })),
       panel("Partitions", usage(tenant.partitions, tenant.partitions_max, number),
-        table({ label: `topics of ${prefix}`, columns: topicColumns, rows: ownTopics, empty: "It has no topics that you may see." }))),
+        ownTopics && table({ label: `topics of ${prefix}`, columns: topicColumns, rows: ownTopics, empty: "It has no topics that you may see." }))),
   ];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} path
- * @param {AbortSignal} signal
- */
-export async function show(main, [prefix], signal) {
-  const again = () => place.again();
-  /** @type {Later} */
-  const place = later(() => (prefix ? oneTenant(prefix, again) : allTenants(again)));
-  const title = prefix
-    ? heading(prefix, { above: link("Tenants", "tenants") })
-    : heading("Tenants", {
-      text: ["Limits on the disk space and the partitions of all topics with a prefix. ", link("Quotas", "quotas"), " limit rates."],
-      actions: h("button", { class: "main", onclick: () => editLimits(null, again) }, "Add a tenant"),
-    });
-  main.append(title, place);
-  every(10_000, signal, place.refresh);
-  return place.ready;
+/** @param {string[]} path */
+export function show([prefix]) {
+  if (prefix) return [heading(prefix, { above: link("Tenants", "tenants") }), live("tenants", {}, (answer, also) => oneTenant(prefix, answer, also))];
+  const text = ["Limits on the disk space and the partitions of all topics with a prefix. ", link("Quotas", "quotas"), " limit rates."];
+  return [heading("Tenants", { text, actions: action("Add a tenant", () => editLimits(null), { class: "main" }) }), live("tenants", {}, allTenants)];
 }

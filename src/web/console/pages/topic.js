@@ -2,40 +2,37 @@
 
 import { call } from "./api.js";
 import { chart } from "./chart.js";
-import { ask } from "./dialog.js";
-import { every, h, heading, later, link, note, panel, tabs, to } from "./dom.js";
+import { action, ask } from "./dialog.js";
+import { h, heading, link, panel, tabs, to } from "./dom.js";
 import { count, difference, duration, inUnits, number } from "./format.js";
 import { gapsColumn } from "./lag.js";
+import { composed, live } from "./live.js";
 import { messages } from "./messages.js";
-import * as samples from "./samples.js";
+import { entry, rates } from "./samples.js";
 import { settings } from "./settings.js";
 import { table } from "./table.js";
-import { fullTenantNotice, fullTenantOf, loadTenants } from "./tenants.js";
+import { fullestTenants, fullTenantNotice, fullTenantOf } from "./tenants.js";
 
 const TABS = [["messages", "Records"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"], ["masks", "Masks"]];
 
-/** @param {string} name */
-async function summary(name) {
-  const found = (await call("topic-details", { names: [name] }))[name];
+/**
+ * The topic's size and retention, and whether it refuses records because its tenant is full.
+ * @param {string} name
+ * @param {Also} also
+ */
+function summary(name, also) {
+  const found = entry(also("the topic's size", "topic-details", { names: [name] })?.rows, name);
+  const fullTenant = fullTenantOf(fullestTenants(also("the tenants", "tenants")), name);
   const settings = found?.settings ?? {};
   const policy = settings["cleanup.policy"];
   const limits = ["retention.ms", "retention.bytes"].filter((key) => Number(settings[key]) >= 0)
     .map((key) => inUnits(key, settings[key]) || `${key}=${settings[key]}`);
   const parts = [
-    (found?.records ?? null) !== null && `Up to ${count(Number(found.records), "record")}`,
+    found && found.records !== null && `Up to ${count(Number(found.records), "record")}`,
     policy && `cleanup policy ${policy}`,
     policy?.includes("delete") && `retention ${limits.join(" or ") || "without a limit"}`,
   ];
-  return h("p", { class: "faint" }, parts.filter(Boolean).join(" · "));
-}
-
-/**
- * Says so if the topic refuses records because its tenant is full.
- * @param {string} name
- */
-async function tenantNotice(name) {
-  const tenant = fullTenantOf((await loadTenants()).tenants, name);
-  return tenant && fullTenantNotice(tenant);
+  return [h("p", { class: "faint about" }, parts.filter(Boolean).join(" · ")), fullTenant && fullTenantNotice(fullTenant)];
 }
 
 /** The sentence that tells whether a deletion can be taken back. */
@@ -50,22 +47,22 @@ async function wayBack() {
 /**
  * Asks for the name of the topic before `work` destroys something.
  * @param {string} name
- * @param {{ title: string, text: string, submit: string }} question
- * @param {() => Promise<unknown>} work
+ * @param {{ title: string, text: string, submit: string, done: string }} question
+ * @param {(change: Change) => Promise<unknown>} work
  */
 async function confirmed(name, question, work) {
   const fields = [{ name: "topic", label: "Type the name of the topic", required: true }];
-  /** @param {Texts} values */
-  const run = ({ topic }) => {
-    if (topic.trim() !== name) throw new Error(`This is not ${name}.`);
-    return work();
-  };
-  return ask({ ...question, text: `${question.text} ${await wayBack()}`, fields, danger: true, run });
+  return ask({
+    ...question, text: `${question.text} ${await wayBack()}`, fields, danger: true,
+    run: ({ topic }, change) => {
+      if (topic.trim() !== name) throw new Error(`This is not ${name}.`);
+      return work(change);
+    },
+  });
 }
 
-/** @param {string} name */
-async function partitions(name) {
-  const topic = await call("topic", { topic: name });
+/** @param {Answers["topic"]} topic */
+function partitions(topic) {
   /**
    * @param {number[]} ids
    * @param {number[]} present
@@ -82,12 +79,14 @@ async function partitions(name) {
     { title: "Next offset", value: (one) => one.end, number: true },
     { title: "Offsets", value: (one) => difference(one.end, one.begin), number: true },
   ];
-  return [table({ label: `partitions of ${name}`, columns, rows: topic.partitions }), h("p", { class: "faint" }, "Topic id ", h("code", {}, topic.id))];
+  return [table({ label: `partitions of ${topic.name}`, columns, rows: topic.partitions }), h("p", { class: "faint" }, "Topic id ", h("code", {}, topic.id))];
 }
 
-/** @param {string} name */
-async function consumers(name) {
-  const { groups, gaps } = await call("counters");
+/**
+ * @param {string} name
+ * @param {Counters} counters
+ */
+function consumers(name, { groups, gaps }) {
   const rows = Object.entries(groups).filter(([, lags]) => Object.hasOwn(lags, name)).map(([group, lags]) => ({ group, lag: lags[name] }));
   /** @type {Column<{ group: string, lag: Long | null }>[]} */
   const columns = [
@@ -95,12 +94,14 @@ async function consumers(name) {
     { title: "Lag", value: (row) => row.lag, show: (row) => number(row.lag), number: true },
     gapsColumn(({ group }) => Object.entries(gaps[group] ?? {}).filter(([topic]) => topic === name).map(([, gap]) => gap)),
   ];
-  return table({ label: `consumers of ${name}`, columns, rows, empty: "No group has committed an offset of this topic." });
+  return table({ label: `consumers of ${name}`, columns, rows, empty: "No group that you may see reads this topic." });
 }
 
-/** @param {string} name */
-async function masks(name) {
-  const { tags, versions, problems } = await call("masks", { topic: name });
+/**
+ * @param {string} name
+ * @param {Answers["masks"]} answer
+ */
+function masks(name, { tags, versions, problems }) {
   if (!tags) return h("p", { class: "faint" }, "This cluster has no schema registry.");
   if (!tags.length) return h("p", { class: "faint" }, "This topic has no masked.tags: every reader sees all its fields.");
   /** @type {Column<MaskedVersion>[]} */
@@ -119,12 +120,13 @@ async function masks(name) {
 
 /** @param {string} name */
 async function extend(name) {
-  const known = (await call("topic", { topic: name })).partitions.length;
+  const { id, partitions: { length: known } } = await call("topic", { topic: name });
   const fields = [{ name: "partitions", label: "New number of partitions", type: "number", min: known + 1, value: known + 1, required: true }];
   const text = `There are ${number(known)}. Their number can only grow, and keys may then go to other partitions.`;
-  /** @param {Texts} values */
-  const run = ({ partitions }) => call("topic-extend", { topic: name, partitions: Number(partitions) });
-  if (await ask({ title: "Add partitions", text, fields, submit: "Add", run })) note("The partitions are added.");
+  return ask({
+    title: "Add partitions", text, fields, submit: "Add", done: "The partitions are added.",
+    run: ({ partitions }, change) => change("topic-extend", { topic: name, id, partitions: Number(partitions) }),
+  });
 }
 
 /** @param {string} name */
@@ -136,50 +138,42 @@ async function empty(name) {
   const ends = partitions.sort((a, b) => a.partition - b.partition).map((one) => one.end);
   const text = `All that ${name} has now is deleted: up to ${count(records, "record")} in ${count(ends.length, "partition")}, `
     + "also those that groups have not read. Its settings and later records stay.";
-  const question = { title: "Empty the topic", text, submit: "Empty" };
-  if (!await confirmed(name, question, () => call("topic-empty", { topic: name, id, ends }))) return;
-  note(`${name} is emptied.`);
-  // Shows the page again.
-  window.dispatchEvent(new Event("hashchange"));
+  const question = { title: "Empty the topic", text, submit: "Empty", done: `${name} is emptied.` };
+  // A list of records does not refresh by itself, so the page is shown again.
+  if (await confirmed(name, question, (change) => change("topic-empty", { topic: name, id, ends }))) window.dispatchEvent(new Event("hashchange"));
 }
 
 /** @param {string} name */
 async function remove(name) {
-  const question = { title: "Delete the topic", text: `${name} and all of its records are deleted.`, submit: "Delete" };
-  if (!await confirmed(name, question, () => call("topic-delete", { topic: name }))) return;
-  note(`${name} is deleted.`);
-  location.hash = to("topics");
+  const { id } = await call("topic", { topic: name });
+  const question = { title: "Delete the topic", text: `${name} and all of its records are deleted.`, submit: "Delete", done: `${name} is deleted.` };
+  if (await confirmed(name, question, (change) => change("topic-delete", { topic: name, id }))) location.hash = to("topics");
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} path
- * @param {AbortSignal} signal
- */
-export async function show(main, [name, asked], signal) {
+/** @param {string[]} path */
+export function show([name, asked]) {
   const tab = TABS.some(([known]) => known === asked) ? asked : "messages";
-  const about = later(() => summary(name).catch(() => ""), "");
-  every(10_000, signal, about.refresh);
-  const refusal = later(() => tenantNotice(name).catch(() => ""), "");
-  every(10_000, signal, refusal.refresh);
   const actions = [
     link("Writers and readers", "clients", name),
-    h("button", { onclick: () => extend(name) }, "Add partitions"),
-    h("button", { class: "danger", onclick: () => empty(name).catch((error) => note(error.message)) }, "Empty"),
-    h("button", { class: "danger", onclick: () => remove(name).catch((error) => note(error.message)) }, "Delete"),
+    action("Add partitions", () => extend(name)),
+    action("Empty", () => empty(name), { class: "danger" }),
+    action("Delete", () => remove(name), { class: "danger" }),
   ];
-  main.append(heading(name, { above: link("Topics", "topics"), text: about, actions }), refusal, tabs(TABS, tab, "topics", name));
-  /** @type {Record<string, (name: string) => Promise<Child>>} */
-  const parts = { messages: () => messages(name, signal), settings: () => settings("topic", name), partitions, consumers, masks };
-  const place = later(() => parts[tab](name));
-  if (tab === "messages" || tab === "settings" || tab === "masks") {
-    main.append(panel("", place));
-    return place.ready;
-  }
-  const plot = h("div");
-  main.append(panel("", place), plot);
-  samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Records written", unit: " a second", lines: [{ points: samples.rates(`topic:${name}`) }], room: plot.clientWidth })), `topic:${name}`);
-  every(10_000, signal, place.refresh);
-  return place.ready;
+  /** @type {Record<string, () => Child>} */
+  const parts = {
+    messages: () => messages(name),
+    partitions: () => live("topic", { topic: name }, partitions),
+    consumers: () => live("counters", {}, (counters) => consumers(name, counters)),
+    settings: () => settings("topic", name),
+    masks: () => live("masks", { topic: name }, (answer) => masks(name, answer)),
+  };
+  /** @param {Also} also */
+  const plot = (also) => chart({ title: "Records written", unit: " a second", lines: [{ points: rates(`topic:${name}`, also) }] });
+  return [
+    heading(name, { above: link("Topics", "topics"), actions }),
+    composed((also) => summary(name, also)),
+    tabs(TABS, tab, "topics", name),
+    panel("", parts[tab]()),
+    (tab === "partitions" || tab === "consumers") && composed(plot),
+  ];
 }

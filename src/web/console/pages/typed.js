@@ -1,5 +1,7 @@
 // Numbers, times and pairs as people type them. Each throws an error for the reader instead of guessing.
 
+import { call } from "./api.js";
+
 /**
  * A whole number of any size.
  * @param {string} text
@@ -45,12 +47,10 @@ export function decimal(text) {
 }
 
 /**
- * A number of bytes, perhaps with a unit such as MB or GiB.
- * @param {string} text
+ * The values of settings or quotas, by their names, with each size or span of time as a plain number. The node converts
+ * them, so that the tools and the console know the same units.
+ * @param {Texts} texts
  */
-export function size(text) {
-  const [, digits, prefix, binary] = text.trim().match(/^(\d+) ?(?:([kmgt])(i?))?b?$/i) ?? [];
-  if (!digits) throw new Error(`"${text}" is not a size such as 500MB or 10GiB.`);
-  const power = prefix ? "kmgt".indexOf(prefix.toLowerCase()) + 1 : 0;
-  return BigInt(digits) * (binary ? 1024n : 1000n) ** BigInt(power);
+export async function amounts(texts) {
+  return Object.keys(texts).length > 0 ? (await call("amounts", { texts })).values : {};
 }

@@ -1,41 +1,35 @@
 // The destructive acts of the last hours, and the way back.
 
 import { call } from "./api.js";
-import { ask } from "./dialog.js";
-import { every, h, heading, later, note, panel } from "./dom.js";
+import { action, ask, warning } from "./dialog.js";
+import { h, heading, panel } from "./dom.js";
 import { duration, sentence, time } from "./format.js";
+import { live } from "./live.js";
 import { table } from "./table.js";
 
-/**
- * The first click shows the plan, and the second carries that plan out.
- * @param {Act} act
- * @param {Action} again
- */
-async function undo(act, again) {
-  /** @type {UndoPlan | undefined} */
-  let confirmed;
+/** @param {Act} act */
+function undo(act) {
   /** @param {Texts} values */
-  const run = async ({ name }) => {
-    const { plan, done } = await call("act-undo", { id: act.id, name: name?.trim() || undefined, confirmed });
-    confirmed = plan;
-    if (done) return undefined;
+  async function preview({ name }) {
+    const asked = { id: act.id, name: name?.trim() || undefined };
+    const { plan } = await call("act-undo", asked);
     const steps = plan.steps.length ? plan.steps : ["All is as it was before the act."];
-    return h("div", {}, h("ul", {}, steps.map((step) => h("li", {}, step))),
-      plan.warnings.map((warning) => h("p", { class: "callout bad" }, `Warning: ${warning}.`)),
-      h("p", {}, "Nothing has changed yet. Continue to carry this plan out."));
-  };
-  const fields = act.hasRecords ? [{ name: "name", label: "Another name for the topic", hint: "Optional. No topic is overwritten." }] : [];
-  if (await ask({ title: "Undo", text: act.what, fields, submit: "Continue", run })) {
-    note("The act is undone.");
-    again();
+    const shown = [h("ul", {}, steps.map((step) => h("li", {}, step))), plan.warnings.map((text) => warning(`Warning: ${text}.`))];
+    return { shown, order: { ...asked, confirmed: plan } };
   }
+  /** @param {Changes["act-undo"]} answer */
+  function done({ plan }) {
+    const topics = new Set(plan.steps.flatMap((step) => step.match(/(?<=^Create topic )\S+/) ?? []));
+    return `The act is undone.${topics.size > 0 ? ` The records are in ${[...topics].join(", ")}.` : ""}`;
+  }
+  const fields = act.hasRecords ? [{ name: "name", label: "Another name for the topic", hint: "Optional. No topic is overwritten." }] : [];
+  return ask({ title: "Undo", text: act.what, fields, submit: "Continue", preview, run: (_, change, { order }) => change("act-undo", order), done });
 }
 
-/** @param {Action} again */
-async function list(again) {
-  const { acts, notes, windowMs } = await call("acts");
+/** @param {Answers["acts"]} answer */
+function list({ acts, notes, windowMs }) {
   /** @param {Act} act */
-  const button = (act) => h("button", { onclick: () => undo(act, again), "aria-label": `Undo ${act.what}` }, "Undo");
+  const button = (act) => action("Undo", () => undo(act), { "aria-label": `Undo ${act.what}` });
   /** @type {Column<Act>[]} */
   const columns = [
     { title: "Time", value: (act) => -act.time, show: (act) => time(act.time) },
@@ -46,19 +40,10 @@ async function list(again) {
   ];
   const kept = windowMs > 0 ? `What is destroyed is kept for ${duration(windowMs)}, while the disks have room.`
     : "Nothing is kept until undo.window.ms is set for all brokers.";
-  return h("div", {}, h("p", { class: "faint" }, kept), notes.map((line) => h("p", { class: "callout warn" }, sentence(line))),
-    table({ label: "acts", columns, rows: acts, sort: 0, empty: "There is nothing to undo." }));
+  return [h("p", { class: "faint" }, kept), notes.map((line) => h("p", { class: "callout warn" }, sentence(line))),
+    table({ label: "acts", columns, rows: acts, key: (act) => act.id, empty: "There is nothing to undo." })];
 }
 
-/**
- * @param {HTMLElement} main
- * @param {string[]} _path
- * @param {AbortSignal} signal
- */
-export async function show(main, _path, signal) {
-  /** @type {Later} */
-  const place = later(() => list(() => place.again()));
-  every(10_000, signal, place.refresh);
-  main.append(heading("Undo", { text: "Take back a deletion, or another destructive change." }), panel("", place));
-  return place.ready;
+export function show() {
+  return [heading("Undo", { text: "Take back a deletion, or another destructive change." }), panel("", live("acts", {}, list))];
 }

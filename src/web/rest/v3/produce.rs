@@ -137,9 +137,14 @@ pub(in crate::rest) async fn stream(
         end: Instant::now() + STREAM_MAX,
     };
     // Read before answering: only a read sends `100 Continue` to a client that expects it.
-    let first = stream.next_group(BODY_MAX).await;
+    let mut first = stream.next_group(BODY_MAX).await;
     if first.objects.is_empty() {
         return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
+    }
+    // The status can tell the fate of a single record, and many callers look at nothing else.
+    if first.objects.len() == 1 && matches!(first.end, Some(Ok(()))) {
+        let written = stream.write(&mut first).await?.pop().ok_or_else(no_body)??;
+        return Ok(Answer::json(200, &success(written)));
     }
 
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
@@ -147,6 +152,12 @@ pub(in crate::rest) async fn stream(
     let caller = call.caller.clone();
     task::spawn(async move { access.in_turns(&caller, stream.run(first, pieces)).await });
     Ok(Answer::streamed(answer))
+}
+
+/// The answer for a record that is written.
+fn success(mut written: Value) -> Value {
+    written["error_code"] = 200.into();
+    written
 }
 
 /// A request body that is a sequence of records in JSON.
@@ -194,10 +205,7 @@ impl Stream {
             let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
             let final_error = group.end.clone().and_then(Result::err).map(Err);
             let lines = outcomes.into_iter().chain(final_error).map(|outcome| match outcome {
-                Ok(mut written) => {
-                    written["error_code"] = 200.into();
-                    format!("{written}\r\n")
-                }
+                Ok(written) => format!("{}\r\n", success(written)),
                 Err(failure) => format!("{}\r\n", failure.to_json()),
             });
             let text: String = lines.collect();

@@ -1,4 +1,4 @@
-//! Searches ranges of offsets for records with a field: in plain JSON, and in keys or values that have a schema.
+//! Searches ranges of offsets for a text or a field, also in keys and values that have a schema.
 //!
 //! Decoding needs the registry and a worker thread, so it cannot happen while a batch is read. The first reading
 //! collects the encoded bytes; partitions with a match among them are read once more, for the whole records.
@@ -10,17 +10,18 @@ use std::mem::take;
 use serde_json::Value;
 
 use super::fault::Fault;
+use super::records::Filter;
 use super::stretch::{Stretch, read};
 use crate::local_registry::{Schemas, framed};
 use vltava_client::Cluster;
 use vltava_network::http::Job;
 use vltava_protocol::field::Field;
-use vltava_protocol::types::{Offset, PartitionId};
+use vltava_protocol::types::{Offset, PartitionId, is_internal_topic};
 use vltava_protocol::wire::records::Record;
 use vltava_schemas::catalog::{Part, Readers, Style};
 use vltava_schemas::framing::{Frame, SchemaId};
 
-/// The largest key or value that is searched for a field.
+/// The largest key or value that is decoded for a search.
 const SEARCHED_BYTES_MAX: usize = 1 << 20;
 /// The most bytes that wait for their decoding. Each record counts as `RECORD_BYTES` more.
 const COLLECTED_BYTES_MAX: usize = 8 << 20;
@@ -36,31 +37,46 @@ struct Encoded {
     data: Vec<u8>,
 }
 
-/// One call's search for a field.
-pub(super) struct FieldSearch<'a> {
-    field: Field,
+/// What a search looks for.
+#[derive(Clone)]
+pub(super) enum Wanted {
+    /// A text in the stored bytes, or in what they decode to.
+    Text(Filter),
+    /// A field of the key or of the value.
+    Field(Field, Part),
+}
+
+impl Wanted {
+    /// Whether a decoded key or value matches. `exact` gives it in the form that the tools print.
+    fn is_in_decoded(&self, readable: &str, exact: impl FnOnce() -> Option<String>) -> bool {
+        match self {
+            Self::Text(filter) => filter.is_in(readable.as_bytes()),
+            Self::Field(field, _) => field.is_in_decoded(readable, exact),
+        }
+    }
+}
+
+/// The keys or values that wait to be decoded, by their part and their schema.
+type Collected = HashMap<(Part, SchemaId), Vec<Encoded>>;
+
+/// One call's search.
+pub(super) struct DecodedSearch<'a> {
+    wanted: Wanted,
     topic: &'a str,
-    part: Part,
     schemas: Option<&'a Schemas>,
-    /// The keys or values of the current reading that wait to be decoded, by their schema.
-    collected: RefCell<HashMap<SchemaId, Vec<Encoded>>>,
+    /// Those of the current reading.
+    collected: RefCell<Collected>,
     /// The bytes of all encoded records of this reading, also of those that did not fit.
     collected_bytes: Cell<usize>,
     /// The first reason why a record could not be searched.
     skipped: RefCell<Option<String>>,
 }
 
-impl<'a> FieldSearch<'a> {
-    pub(super) fn new(
-        field: Field,
-        topic: &'a str,
-        part: Part,
-        schemas: Option<&'a Schemas>,
-    ) -> Self {
+impl<'a> DecodedSearch<'a> {
+    pub(super) fn new(wanted: Wanted, topic: &'a str, schemas: Option<&'a Schemas>) -> Self {
         Self {
-            field,
+            wanted,
             topic,
-            part,
             schemas,
             collected: RefCell::default(),
             collected_bytes: Cell::default(),
@@ -91,8 +107,8 @@ impl<'a> FieldSearch<'a> {
         // The first reading matches plain JSON at once, and collects what has a schema.
         let mut left = *budget;
         let show = |partition, record: &Record<'_>| {
-            let collect = |id, header: Option<&[u8]>, data: &[u8]| {
-                self.collect(id, (partition, record.offset), header, data);
+            let collect = |schema, header: Option<&[u8]>, data: &[u8]| {
+                self.collect(schema, (partition, record.offset), header, data);
                 // Not a match yet: that is known only after decoding.
                 false
             };
@@ -131,36 +147,54 @@ impl<'a> FieldSearch<'a> {
         Ok(true)
     }
 
-    /// Returns whether a record has the field. For a key or value with a schema, `encoded` decides:
-    /// it gets the schema id, the header with that id, if any, and the bytes.
+    /// Returns whether a record matches. For a key or value with a schema, `encoded` decides: it gets
+    /// the part with its schema id, the header with that id, if any, and the bytes.
     fn wants(
         &self,
         record: &Record<'_>,
-        encoded: impl FnOnce(SchemaId, Option<&[u8]>, &[u8]) -> bool,
+        encoded: impl Fn((Part, SchemaId), Option<&[u8]>, &[u8]) -> bool,
     ) -> bool {
-        let Some((header, data)) = framed(record, self.part) else { return false };
-        if data.len() > SEARCHED_BYTES_MAX {
-            self.skip("they are larger than 1 MiB");
-            return false;
-        }
-        match (Frame::read(header, data), self.schemas) {
-            (Ok(frame), Some(_)) => encoded(frame.id, header, data),
-            (Ok(_), None) if header.is_none() => {
-                self.skip("they seem to have a schema, and this cluster has no registry");
-                false
+        let is_in_part = |part: Part| {
+            let Some((header, data)) = framed(record, part) else { return false };
+            let frame = Frame::read(header, data).ok();
+            let field = match &self.wanted {
+                Wanted::Field(field, _) => Some(field),
+                Wanted::Text(_) if frame.is_none() => return false,
+                Wanted::Text(_) => None,
+            };
+            if data.len() > SEARCHED_BYTES_MAX {
+                self.skip("they are larger than 1 MiB");
+                return false;
             }
-            _ => self.field.is_in(data),
+            match (frame, self.schemas) {
+                (Some(frame), Some(_)) => encoded((part, frame.id), header, data),
+                (Some(_), None) if header.is_none() => {
+                    self.skip("they seem to have a schema, and this cluster has no registry");
+                    false
+                }
+                _ => field.is_some_and(|field| field.is_in(data)),
+            }
+        };
+
+        match &self.wanted {
+            Wanted::Field(_, part) => is_in_part(*part),
+            Wanted::Text(filter) => {
+                // The keys of the coordinators' topics only look as if they had a schema.
+                let is_decoded = self.schemas.is_some() && !is_internal_topic(self.topic);
+                filter.wants(record)
+                    || (is_decoded && filter.parts().iter().copied().any(is_in_part))
+            }
         }
     }
 
     /// Keeps a key or value for decoding, unless this reading has collected too many bytes.
-    fn collect(&self, id: SchemaId, place: Place, header: Option<&[u8]>, data: &[u8]) {
+    fn collect(&self, schema: (Part, SchemaId), place: Place, header: Option<&[u8]>, data: &[u8]) {
         let bytes = RECORD_BYTES + header.map_or(0, <[u8]>::len) + data.len();
         self.collected_bytes.set(self.collected_bytes.get() + bytes);
         if self.collected_bytes.get() <= COLLECTED_BYTES_MAX {
             let encoded =
                 Encoded { place, header: header.map(<[u8]>::to_vec), data: data.to_vec() };
-            self.collected.borrow_mut().entry(id).or_default().push(encoded);
+            self.collected.borrow_mut().entry(schema).or_default().push(encoded);
         }
     }
 
@@ -169,24 +203,20 @@ impl<'a> FieldSearch<'a> {
         self.skipped.borrow_mut().get_or_insert_with(|| why.to_owned());
     }
 
-    /// Decodes the collected records on a worker thread, and returns the places of those that have
-    /// the field. One schema is in memory at a time.
-    async fn decode(
-        &self,
-        collected: HashMap<SchemaId, Vec<Encoded>>,
-    ) -> Result<BTreeSet<Place>, Fault> {
+    /// Decodes the collected records on a worker thread, and returns the places of those that
+    /// match. One schema is in memory at a time.
+    async fn decode(&self, collected: Collected) -> Result<BTreeSet<Place>, Fault> {
         let mut matches = BTreeSet::new();
         let Some(schemas) = self.schemas else { return Ok(matches) };
-        for (id, records) in collected {
+        for ((part, id), records) in collected {
             let mut readers = Readers::default();
-            if let Err(refusal) = readers.learn(schemas, (self.topic, self.part), id).await {
+            if let Err(refusal) = readers.learn(schemas, (self.topic, part), id).await {
                 self.skip(&refusal.message);
                 continue;
             }
 
-            let field = self.field.clone();
+            let wanted = self.wanted.clone();
             let topic = self.topic.to_owned();
-            let part = self.part;
             let searching = move |job: &Job| {
                 // `skipped` is the reason why some records could not be searched, for the page to show.
                 let mut matching = Vec::new();
@@ -202,7 +232,7 @@ impl<'a> FieldSearch<'a> {
                     };
                     match decode(Style::Readable) {
                         Ok(readable)
-                            if field.is_in_decoded(&readable, || decode(Style::Exact).ok()) =>
+                            if wanted.is_in_decoded(&readable, || decode(Style::Exact).ok()) =>
                         {
                             matching.push(place)
                         }
