@@ -1,5 +1,5 @@
 # Makes the files of a release for a pushed tag, and attaches them to a draft. A maintainer publishes the draft when
-# `.ci/run --all` has passed on that commit.
+# `.ci/run --all` and `scripts/test-long` have passed on that commit.
 #
 # The repository's variables MAINTAINER, IMAGE and GO_MODULE are optional. The head of scripts/release explains them.
 name: release

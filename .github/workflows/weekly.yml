@@ -1,4 +1,5 @@
 # The checks whose results change without a commit: advisories on our libraries, fuzzing, and new seeds of the simulator.
+# And the tests that take too long for each change.
 name: weekly
 on:
   schedule:
@@ -50,3 +51,29 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo run --profile sim -- sim ${{ matrix.kind }} --seed $((GITHUB_RUN_NUMBER * 100000)) --seeds 300
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        group: [lives, clients, kafka, storage, clusters, kubernetes, access, links, lake, measures, platforms]
+    container:
+      # The tests need Debian 12, and root for namespaces, mounts and firewalls.
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+      volumes:
+        - /tmp
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends python3-venv
+      - run: scripts/test-long '^${{ matrix.group }} '
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: long-${{ matrix.group }}
+          path: target/long

@@ -466,7 +466,7 @@ groups:
           description: "`vltava cluster status` has the details. See {{ $labels.code }} in docs/run/conditions.md."
 
       - alert: VltavaNodeNeedsAttention
-        expr: vltava_conditions{code=~"object-store|records-missing|unreadable|table-differs|table-unmasked|not-leading|compaction-waits|leader-racks|safeguard"} > 0
+        expr: vltava_conditions{code=~"object-store|records-missing|records-unencrypted|unreadable|table-differs|table-unmasked|not-leading|compaction-waits|leader-racks|safeguard"} > 0
         for: 30m
         labels: {severity: warning}
         annotations:

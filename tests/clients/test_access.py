@@ -2,8 +2,6 @@
 
 import base64
 import gzip
-import hashlib
-import hmac
 import http.client
 import json
 import ssl
@@ -17,7 +15,7 @@ import pytest
 from confluent_kafka import Producer
 
 from support import TOP, apache_kafka
-from support.access import AccessNode, Console, token
+from support.access import AccessNode, Console, by_scram, logs_in, token
 from support.messages import Connection
 from support.node import KAFKA, Configured, free_ports, until
 from support.web import Web, tool
@@ -40,29 +38,6 @@ def instance(web: Web, group: str, topic: str) -> str:
     url = str(web.ok("POST", f"/consumers/{group}", {"format": "json", "auto.offset.reset": "earliest"})["base_uri"])
     web.ok("POST", f"{url}/subscription", {"topics": [topic]})
     return url
-
-
-def by_scram(node: AccessNode, user: str, password: str, extension: str = "") -> Connection:
-    """A connection that has logged in. It raises PermissionError if the login is refused."""
-    connection = Connection(node.port)
-    connection.ask("SaslHandshake", 1, {"mechanism": "SCRAM-SHA-256"})
-    first = f"n={user},r=nonce{extension}"
-    challenge = connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"n,,{first}".encode()})["auth_bytes"].decode()
-    nonce, salt, rounds = (part[2:] for part in challenge.split(","))
-    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(salt), int(rounds))
-    key, last = hmac.digest(salted, b"Client Key", "sha256"), f"c=biws,r={nonce}"
-    signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{last}".encode(), "sha256")
-    proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))).decode()
-    if connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"{last},p={proof}".encode()})["error_code"]:
-        connection.close()
-        raise PermissionError(user)
-    return connection
-
-
-def logs_in(node: AccessNode, *login: str) -> bool:
-    with suppress(PermissionError), closing(by_scram(node, *login)):
-        return True
-    return False
 
 
 def test_connections_and_tokens_end_with_a_deleted_user_and_outlast_a_new_password(node: AccessNode) -> None:

@@ -144,7 +144,7 @@ def test_files_read_alike_as_people_save_them(site: Declared) -> None:
         ("partitions", "partitons", 2, ":3: unknown field"),
         ("    partitions", "\tpartitions", 2, ":3: "),
         ("86400000", "", 2, ":5: retention.ms has no value"),
-        ("86400000", "1 day", 2, ":5: Invalid value 1 day"),
+        ("86400000", "1 month", 2, ":5: Invalid value 1 month"),
         ("retention.ms", "retension.ms", 1, "retension.ms"),
         ("partitions: 2", "replicas: 2", 1, ":2: topic wrong"),
         ("off\n", "off\n  wrong: {}\n", 2, ":7: duplicate"),

@@ -17,6 +17,7 @@ from support.node import until
 from support.postgres import Postgres
 
 NUMBERS = count(1)
+BY_HAND = "--set=repair.automatically=false"
 UNWRAP = ["transforms=unwrap", "transforms.unwrap.type=io.debezium.transforms.ExtractNewRecordState"]
 REWRITE = [*UNWRAP, "transforms.unwrap.delete.tombstone.handling.mode=rewrite", "transforms.unwrap.add.fields=op,lsn"]
 THREE_FAULTS = ["INSERT INTO orders VALUES (3, 'cocoa', 1)", "DELETE FROM orders WHERE id = 2"]
@@ -64,7 +65,8 @@ def constant_writes(database: Database) -> Iterator[None]:
 
     def write() -> None:
         for turn in count():
-            if is_over.is_set():
+            # The pauses grow, so that the capture catches up however slow the machine is.
+            if is_over.wait(turn / 1000):
                 return
             insertion = f"INSERT INTO orders VALUES ({5_000 + turn}, 'tea', 1)"
             update = f"UPDATE orders SET cups = cups + 1 WHERE id >= 100 AND id % 97 = {turn % 97}"
@@ -86,7 +88,7 @@ def test_a_check_names_the_rows_that_differ_and_a_repair_mends_them(
     database = capture.database
     database.sql("INSERT INTO orders SELECT id, 'tea', 1 FROM generate_series(100, 2099) id")
     settings = [*settings, "topic.creation.default.partitions=3"]
-    capture.create("--iceberg", "--format", form, *(f"--set={setting}" for setting in settings))
+    capture.create("--iceberg", BY_HAND, "--format", form, *(f"--set={setting}" for setting in settings))
     check = verify(capture)
     assert (check["tables"], check["rows"], check["changing"], check["unproven"]) == (1, 2_002, 0, 0)
 
@@ -111,8 +113,8 @@ def test_the_result_is_printed_and_its_condition_outlasts_a_restart(server: Post
     database.prepare()
     with running_dev(tmp_path) as node:
         capture = Capture(node, database)
-        capture.create()
-        assert capture.command("--verify").endswith("No row differs.\n")
+        capture.create(BY_HAND)
+        assert "\nNo row differs.\n" in capture.command("--verify")
 
         database.change_unnoticed(*THREE_FAULTS)
         listed = (
@@ -136,7 +138,7 @@ def test_the_result_is_printed_and_its_condition_outlasts_a_restart(server: Post
 
 def test_a_scheduled_check_leads_to_a_repair(capture: Capture) -> None:
     assert "must be 0, or at least 1000" in capture.create("--set=verify.interval.ms=5", code=FAILED)
-    capture.create("--set=verify.interval.ms=1000")
+    capture.create("--set=verify.interval.ms=1000", BY_HAND)
     capture.until_equal()
     capture.database.change_unnoticed(*THREE_FAULTS)
     until("a check has found the rows", lambda: capture.conditions() == {"capture-differs"})
@@ -154,20 +156,23 @@ def test_older_schemas_masks_and_unusual_values_raise_no_alarm(capture: Capture)
     database.sql("CREATE TABLE notes (note text)", "ALTER TABLE notes REPLICA IDENTITY FULL")
     database.publish("goods")
     database.publish("notes")
-    capture.create("--set=column.mask.with.4.chars=public.goods.card", "--set=include.generated.columns=true")
-    verify(capture)
+    capture.create("--set=column.mask.with.4.chars=public.goods.card", "--set=include.generated.columns=true", BY_HAND)
+    assert not verify(capture, code=UNANSWERED)["failures"]
 
-    database.sql("INSERT INTO goods VALUES (2, 'NaN', 0.1, NULL, now(), NULL)", "ALTER TABLE goods ADD note text")
+    database.sql("INSERT INTO goods VALUES (2, 2.25, 0.1, NULL, now(), NULL)", "ALTER TABLE goods ADD note text")
     database.sql("INSERT INTO goods (id, price, note) VALUES (3, 2, 'new')")
-    check = verify(capture)
-    assert (check["tables"], check["skipped"]) == (2, ["public.notes: its records have no keys"])
+    check = verify(capture, code=UNANSWERED)
+    skipped = ["public.goods: its generated columns, which changes lack", "public.notes: its records have no keys"]
+    assert (check["tables"], check["skipped"]) == (2, skipped) and not capture.conditions()
 
+    database.sql("UPDATE goods SET price = 'NaN' WHERE id = 2")
     database.sql("ALTER TABLE goods ADD size int DEFAULT 7")
-    until("the capture has seen the column", lambda: capture.conditions() == {"capture-differs"})
+    until("the capture has seen the column", lambda: "has other columns" in str(capture.report()["differences"]))
+    assert capture.conditions() == {"capture-differs"}
     check = verify(capture, "--tables", "public.goods", code=FAILED)
     assert differences(check) == {"topic": [("changed", 1), ("changed", 2), ("changed", 3)]}
     capture.command("--repair", "--execute")
-    verify(capture)
+    assert "such as a numeric NaN" in verify(capture, code=UNANSWERED)["skipped"][1]
 
 
 def test_what_cannot_be_compared_is_no_success(capture: Capture) -> None:
@@ -213,7 +218,7 @@ def test_an_empty_table_needs_no_topic(capture: Capture) -> None:
 
 def test_a_repair_deletes_a_row_that_only_the_iceberg_table_has(capture: Capture, tmp_path: Path) -> None:
     database = capture.database
-    capture.create("--iceberg", "--set=topic.creation.default.cleanup.policy=delete")
+    capture.create("--iceberg", "--set=topic.creation.default.cleanup.policy=delete", BY_HAND)
     capture.until_lake_equal()
     offsets = tmp_path / "offsets.json"
     offsets.write_text(json.dumps({"partitions": [{"topic": database.topic(), "partition": 0, "offset": 2}]}))
@@ -227,7 +232,7 @@ def test_a_repair_deletes_a_row_that_only_the_iceberg_table_has(capture: Capture
     assert verify(capture)["unproven"] == 0
 
 
-def test_an_erased_person_does_not_come_back_unnoticed(capture: Capture, tmp_path: Path) -> None:
+def test_an_erased_person_does_not_come_back_with_a_repair(capture: Capture, tmp_path: Path) -> None:
     table = f"kafka.{capture.name}_public_orders"
     capture.create("--iceberg", "--set=repair.automatically=true")
     capture.until_lake_equal()
@@ -243,10 +248,12 @@ def test_an_erased_person_does_not_come_back_unnoticed(capture: Capture, tmp_pat
     capture.until_equal("later")
     assert differences(verify(capture, code=FAILED)) == {"table": [("missing", 1)]}
 
-    assert "comes back if the database still has the row" in capture.command("--repair", "--execute")
+    assert "stays out of it" in capture.command("--repair", "--execute")
+    assert differences(verify(capture, code=FAILED)) == {"table": [("missing", 1)]}
+    assert "may have brought back" not in capture.node.tables()
+
+    capture.database.sql("UPDATE orders SET item = 'green tea' WHERE item = 'tea'")
     capture.until_lake_equal()
-    warning = "a capture's repair may have brought back persons who were erased"
-    until("the table says so", lambda: warning in capture.node.tables())
 
 
 def settings_for_captures(server: Postgres) -> dict[str, Any]:
@@ -284,7 +291,7 @@ def test_keys_are_shown_only_to_readers_of_the_topic(server: Postgres, tmp_path:
     salted = [f"--set={key}=public.a.b" for key in ("column.mask.hash.MD5.with.salt.pepper", "unmatched.expressions")]
 
     with AccessNode(tmp_path, **settings_for_captures(server)) as node:
-        as_user(node, "admin", *database.creation("--format", "json", *salted))
+        as_user(node, "admin", *database.creation("--format", "json", BY_HAND, *salted))
         as_user(node, "admin", *check)
         for operation in "DESCRIBE", "DESCRIBE_CONFIGS":
             node.acl("alice", operation, "kafka-cluster", "CLUSTER")

@@ -21,6 +21,7 @@ from support.captures import (
     Capture,
     Database,
     as_user,
+    committed_records,
     log_of,
     run,
     running_dev,
@@ -106,7 +107,7 @@ def test_only_the_right_authority_is_trusted(capture: Capture, authority: Path, 
     capture.assert_absent()
     assert not has_logged_in(database)
 
-    capture.create(url=f"{database.url}?sslmode=verify-full&sslrootcert={authority}/trust.pem")
+    capture.create(url=f"{database.url}?sslmode=verify-full&sslrootcert={authority}/trust.pem&channel_binding=require")
     capture.until_equal()
     sessions = f"pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE usename = '{database.name}'"
     assert database.sql(f"SELECT bool_and(ssl) FROM {sessions}") == "t"
@@ -225,6 +226,7 @@ def test_a_capture_is_planned_applied_exported_and_pruned(
         "skipped.operations": "none",
         "include.generated.columns": False,
         "slot.failover": True,
+        "repair.automatically": True,
         "topic.creation.default.cleanup.policy": "compact",
         "value.converter.replace.null.with.default": False,
     }
@@ -283,6 +285,22 @@ def delete_topic_and_change_rows(capture: Capture) -> None:
     capture.until_phase("stopped")
     assert f"the topic {database.topic()} was deleted" in capture.command(code=FAILED)
     assert database.topic() not in topics_at(capture.node.address)
+
+
+def test_advice_keeps_the_name_of_a_table(capture: Capture, database: Database) -> None:
+    archive = '"orders$archive"'
+    database.sql(f"CREATE TABLE {archive} (id int PRIMARY KEY)", f"INSERT INTO {archive} VALUES (1)")
+    database.sql('CREATE TABLE "two\nlines" (id int PRIMARY KEY)')
+    refused = capture.create(code=FAILED)
+    database.sql(*(line for line in refused.splitlines() if line.strip().startswith(("GRANT", "ALTER PUBLICATION"))))
+    capture.create()
+
+    topic = database.topic("orders_archive")
+    until("the row is captured", lambda: committed_records(capture.node.address, topic))
+    capture.tool("topics", "--delete", "--topic", topic)
+    until("the topic is gone", lambda: topic not in topics_at(capture.node.address))
+    database.sql(f"INSERT INTO {archive} VALUES (2)")
+    until("advice is given", lambda: "--repair --tables 'public.orders$archive'`" in capture.command(code=None))
 
 
 def test_a_capture_goes_on_when_undo_brings_its_topic_back(capture: Capture, database: Database) -> None:

@@ -6,63 +6,17 @@ A first capture plays the connector. `scripts/ecosystem-drill handover` uses the
 import json
 import threading
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from support.captures import FAILED, Capture, Database, running_dev
+from support.connect import Connect
 from support.dev_lake import Dev
 from support.postgres import Postgres
 
 NUMBERS = count(1)
-
-
-class Connect(HTTPServer):
-    """The REST interface of a Connect with one connector, which never writes."""
-
-    def __init__(self, settings: dict[str, str]) -> None:
-        super().__init__(("127.0.0.1", 0), Request)
-        self.url = f"http://127.0.0.1:{self.server_port}"
-        self.settings, self.state = settings, "STOPPED"
-        self.offsets: dict[str, Any] = {"offsets": []}
-        # The next request for this resource is carried out, but gets an error.
-        self.failing = ""
-
-    def answer(self, method: str, resource: str, body: bytes) -> Any:
-        if method == "PUT":
-            self.state = {"stop": "STOPPED", "resume": "RUNNING", "pause": "PAUSED"}[resource]
-        elif method == "PATCH":
-            self.offsets = json.loads(body)
-        tasks = [] if self.state == "STOPPED" else [{"state": self.state}]
-        status = {"connector": {"state": self.state}, "tasks": tasks}
-        return {"config": self.settings, "status": status, "offsets": self.offsets}.get(resource, {})
-
-
-class Request(BaseHTTPRequestHandler):
-    server: Connect
-
-    def do_GET(self) -> None:
-        resource = self.path.rsplit("/", 1)[1]
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        answer = json.dumps(self.server.answer(self.command, resource, body)).encode()
-        fails = self.server.failing == f"{self.command} {resource}"
-        if fails:
-            self.server.failing = ""
-
-        self.send_response(500 if fails else 200)
-        self.send_header("Content-Length", str(len(answer)))
-        self.send_header("Connection", "close")
-        self.end_headers()
-        self.wfile.write(answer)
-
-    def do_PUT(self) -> None:
-        self.do_GET()
-
-    def do_PATCH(self) -> None:
-        self.do_GET()
 
 
 @pytest.fixture(scope="module")
@@ -151,7 +105,7 @@ def test_other_keys_are_refused_before_anything_changes(
     capture.command("--create", "--take-over", connect.url, "--set", worker_setting)
     capture.database.sql("UPDATE orders SET cups = 5 WHERE id = 1")
     capture.until_equal()
-    assert capture.command("--verify").endswith("No row differs.\n")
+    assert "\nNo row differs.\n" in capture.command("--verify")
 
 
 def test_a_connector_with_other_settings_is_not_given_the_work(
@@ -162,3 +116,22 @@ def test_a_connector_with_other_settings_is_not_given_the_work(
     capture.command("--alter", "--set", "column.exclude.list=public.orders.item")
     assert "differ in these settings" in capture.command("--hand-back", connect.url, code=FAILED)
     assert connect.state == "STOPPED" and capture.status()["goal"] == "run"
+
+
+def test_the_offset_of_a_connector_does_not_apply_to_a_new_server(
+    capture: Capture, connect: Connect, tmp_path: Path
+) -> None:
+    capture.database.sql("SELECT pg_switch_wal()")
+    write_as_connector(capture, connect, tmp_path)
+    capture.command("--create", "--take-over", connect.url)
+
+    with Postgres(tmp_path / "postgres.log") as server:
+        moved = Capture(capture.node, Database(server, capture.name))
+        moved.database.prepare()
+        moved.command("--alter", "--set", f"database.port={server.port}", "--password-file", "-")
+        moved.until_phase("stopped")
+        moved.command("--repair", "--execute")
+        moved.until_phase("streaming")
+        moved.database.sql("INSERT INTO orders VALUES (3, 'cocoa', 1)")
+        moved.until_equal()
+        moved.remove()

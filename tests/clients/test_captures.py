@@ -163,7 +163,7 @@ def test_a_dry_run_creates_nothing(server: Postgres, tmp_path: Path) -> None:
 
 def test_the_file_of_a_connector_gives_the_records_of_debezium(capture: Capture, tmp_path: Path) -> None:
     database = capture.database
-    database.sql("ALTER TABLE orders REPLICA IDENTITY FULL")
+    database.sql("ALTER TABLE orders REPLICA IDENTITY FULL", "ALTER TABLE orders ALTER cups SET DEFAULT 10")
     told = capture.tool("captures", "--create", "--config", connector_file(tmp_path, database, {"tasks.max": 1}))
     assert "are ignored: tasks.max." in told
     capture.until_equal()
@@ -189,6 +189,11 @@ def test_the_file_of_a_connector_gives_the_records_of_debezium(capture: Capture,
         "table": "orders",
     }
     assert all(origin.items() <= event["source"].items() for event in events)
+    assert events[-1]["source"]["snapshot"] == "false"
+
+    # Debezium would write the default.
+    database.sql("INSERT INTO orders VALUES (4, 'water', NULL)")
+    capture.until_equal()
 
 
 def test_an_unknown_transformation_is_refused_by_name(capture: Capture, tmp_path: Path) -> None:
@@ -308,7 +313,7 @@ def test_rows_of_which_the_publication_sends_nothing_are_reported(capture: Captu
             f"INSERT INTO {table} VALUES (1)",
         )
         database.publish(table)
-    capture.create("--format", "json")
+    capture.create("--format", "json", "--set=repair.automatically=false")
     capture.until_phase("streaming")
 
     capture.command("--pause")
@@ -523,8 +528,9 @@ def test_a_paused_capture_warns_of_the_log_that_its_slot_keeps(capture: Capture,
     assert "nothing is wrong" in capture.tool("why", "capture", capture.name) and not capture.conditions()
 
     capture.command("--pause")
-    database.sql("CREATE TABLE other (filler text)", "ALTER TABLE other ALTER filler SET STORAGE EXTERNAL")
-    database.sql(f"INSERT INTO other VALUES (repeat('x', {2 * warning_bytes}))")
+    database.sql("CREATE SCHEMA apart", "CREATE TABLE apart.other (filler text)")
+    database.sql("ALTER TABLE apart.other ALTER filler SET STORAGE EXTERNAL")
+    database.sql(f"INSERT INTO apart.other VALUES (repeat('x', {2 * warning_bytes}))")
     until("the condition is raised", lambda: capture.conditions() == {"capture-keeps-log"})
     why = capture.tool("why", "capture", capture.name, code=None)
     assert "cause: it is paused" in why and "cause: its slot keeps much of the database's log" in why

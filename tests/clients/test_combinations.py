@@ -40,6 +40,13 @@ class Stage(ExitStack):
     def empty(self, name: str, count: int = 1, **settings: object) -> Site:
         return self.enter_context(Site(self.directory / name, count, **settings))
 
+    def destination(self, name: str) -> Site:
+        """An empty cluster with the schemas. Once it has a mirror, they would get other ids."""
+        site = self.empty(name)
+        site.register("validated")
+        site.register("masked")
+        return site
+
     def filled(self, count: int = 1, replicas: str = "1", **settings: object) -> Site:
         """A cluster with all kinds. It has been restarted, so its caches are empty."""
         site = self.empty("site", count, **settings).fill(KINDS, self.origin, replicas)
@@ -191,7 +198,7 @@ def copy_of_the_disks(stage: Stage) -> Check:
 
 def mirror_from(stage: Stage, site: Site) -> tuple[Site, Check]:
     """A destination for `site`, and the way to move a topic there."""
-    other = stage.empty("other")
+    other = stage.destination("other")
     other.link("site", site, WITH_REMOTE)
 
     def move(kind: str) -> None:
@@ -211,7 +218,7 @@ def source_of_a_mirror(stage: Stage) -> Check:
 
 
 def destination_of_a_mirror(stage: Stage) -> Check:
-    source, site = stage.filled(), stage.empty("destination")
+    source, site = stage.filled(), stage.destination("destination")
     site.link("source", source, WITH_REMOTE)
 
     def check(kind: str) -> None:
@@ -357,6 +364,7 @@ def destruction_of_the_key(stage: Stage) -> Check:
     bucket = {"enabled": "true", "key.pair.id": "a", "key.pairs": "a"}
     bucket |= {"key.pairs.a.public.key.file": str(public), "key.pairs.a.private.key.file": str(private)}
     site = stage.empty("site", 1, **{f"rsm.config.encryption.{key}": one for key, one in bucket.items()})
+    site.register("validated")
 
     def check(kind: str) -> None:
         site.make(kind, settings={"encryption.key": kind})

@@ -30,13 +30,32 @@ MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title=
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
 NANOSECONDS = 1_700_000_000_123_456_789
 ROWS = "return [...document.querySelectorAll('.records tr:has(.piece)')].map((row) => row.innerText)"
+# The node gets the next call of that name, but the page does not get its answer.
+LOSE_AN_ANSWER = """
+    const [name, fetch] = [arguments[0], window.fetch];
+    window.fetch = async (url, options) => {
+        const response = await fetch(url, options);
+        if (!url.endsWith(name)) return response;
+        window.fetch = fetch;
+        throw new TypeError('Failed to fetch');
+    }"""
+
+
+def run(node: Node, command: str, given: str = "") -> str:
+    done = tool(*command.split(), "--bootstrap-server", node.address, given=given)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def write(node: Node, topic: str, lines: str) -> None:
+    """Writes to a topic, which is created if need be."""
+    run(node, f"console-producer --topic {topic}", lines)
 
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    browser = Browser()
-    yield browser
-    browser.driver.quit()
+    with Browser() as browser:
+        yield browser
 
 
 @pytest.fixture(scope="module")
@@ -106,7 +125,7 @@ def test_texts_of_users_are_never_markup(page: Browser) -> None:
     page.shows(MARKUP)
     row = next(one for one in page.driver.find_elements(By.CSS_SELECTOR, "tbody tr") if MARKUP in one.text)
     row.find_element(By.CSS_SELECTOR, "button").click()
-    assert page.text(".record:not([hidden])").count(MARKUP) == 4
+    assert page.text(".record").count(MARKUP) == 4
     page.open("groups")
     page.shows(MARKUP)
     page.open(f"groups/{quote(MARKUP, safe='')}")
@@ -224,7 +243,7 @@ def test_records_are_searched_and_read_on(page: Browser) -> None:
     page.shows("00 ff")
     page.driver.find_elements(By.CSS_SELECTOR, "tbody button")[0].click()
     page.button("Show all").click()
-    until("all of it is there", lambda: "x" * 100_000 in page.text(".record:not([hidden])"))
+    until("all of it is there", lambda: "x" * 100_000 in page.text(".record"))
 
 
 def test_records_are_shown_as_they_are(page: Browser) -> None:
@@ -266,7 +285,7 @@ def test_a_dialog_ends_with_its_page(page: Browser) -> None:
     until("the dialog is closed", lambda: page.text("dialog") == "")
 
 
-def test_new_records_appear_by_themselves(page: Browser) -> None:
+def test_new_records_appear_by_themselves(node: Node, page: Browser) -> None:
     page.open("topics/orders-0002")
     page.find("input[type=checkbox]").click()
     page.button("Send a record").click()
@@ -274,6 +293,9 @@ def test_new_records_appear_by_themselves(page: Browser) -> None:
     page.fill(key="k", value="sent by hand", headers="trace=42")
     page.button("Send", "dialog").click()
     page.shows("sent by hand")
+    write(node, "orders-0002", "".join(f"click-{number}\n" for number in range(5000)))
+    page.shows("click-4999")
+    page.shows("some are left out")
 
 
 def test_a_topic_is_made_changed_and_deleted(node: Node, page: Browser) -> None:
@@ -300,20 +322,62 @@ def test_a_topic_is_made_changed_and_deleted(node: Node, page: Browser) -> None:
     until("it is gone", lambda: "by-hand" not in admin.list_topics().topics)
 
 
-def test_a_group_is_moved_after_a_look_at_the_new_offsets(page: Browser) -> None:
-    path = f"groups/{quote(MARKUP, safe='')}"
-    page.open(path)
+def test_a_group_is_moved_to_the_offsets_of_its_preview(node: Node, page: Browser) -> None:
+    page.open(f"groups/{quote(MARKUP, safe='')}")
     page.button("Reset offsets").click()
     page.fill(to="offset")
     page.button("Reset", "dialog").click()
     page.shows("not a whole number", "dialog")
-    page.fill(at="17")
-    page.button("Reset", "dialog").click()
-    page.shows("Press the button again", "dialog")
-    page.button("Reset", "dialog").click()
-    until("the dialog is closed", lambda: page.text("dialog") == "")
-    page.open(path)
-    page.shows("103")
+    assert "orders-0000-0\t100\t17" in page.preview("Reset", at="17")
+    page.submit("Reset")
+    page.shows("103\nlag")
+
+    write(node, "late", "a\nb\nc\n")
+    run(node, "consumer-groups --reset-offsets --group late --topic late --to-earliest --execute")
+    page.open("groups/late")
+    page.button("Reset offsets").click()
+    assert "skips up to 3 records" in page.preview("Reset", to="latest")
+    write(node, "late", "d\ne\n")
+    page.submit("Reset")
+    page.shows("late\t0\t3\t5\t2")
+    page.find("Events of this group", By.LINK_TEXT).click()
+    page.shows("reset the offsets, forward")
+
+
+def test_a_share_group_has_its_offsets_and_is_a_consumer_of_its_topic(node: Node, page: Browser) -> None:
+    write(node, "jobs", "a\nb\nc\n")
+    run(node, "share-groups --reset-offsets --group workers --topic jobs --to-earliest --execute")
+    page.open("groups/workers")
+    page.shows("Start offset")
+    page.shows("jobs\t0\t0\t3")
+    page.open("topics/jobs/consumers")
+    page.shows("workers")
+
+
+def test_a_dialog_does_not_delete_a_new_topic_of_the_same_name(node: Node, page: Browser) -> None:
+    write(node, "again", "old\n")
+    page.open("topics/again")
+    page.button("Delete").click()
+    page.fill(topic="again")
+    run(node, "topics --delete --topic again")
+    until("it is gone", lambda: "again" not in run(node, "topics --list"))
+    write(node, "again", "new\n")
+    page.button("Delete", "dialog").click()
+    until("it is refused", lambda: page.text("dialog .fault"))
+    assert "again" in run(node, "topics --list")
+
+
+def test_a_change_whose_answer_is_lost_is_made_once(node: Node, page: Browser) -> None:
+    write(node, "once", "first\n")
+    page.open("topics/once")
+    page.button("Send a record").click()
+    page.fill(value="second")
+    page.driver.execute_script(LOSE_AN_ANSWER, "message-send")
+    page.button("Send", "dialog").click()
+    page.shows("The change may have been made.", "dialog")
+    page.submit("Send")
+    page.shows("The record has offset 1", "body")
+    assert run(node, "get-offsets --topic once") == "once:0:2\n"
 
 
 QUICK_COMMITS, DESCRIBE_BILLING = "auto.commit.interval.ms=100", ("--describe", "--group", "billing")
@@ -369,6 +433,7 @@ def test_records_are_sent_by_schema_marked_copied_and_deleted(tmp_path: Path, br
         browser.screenshot("records")
         submit("Send again")
         newest_is("binary ff text cocoa")
+        browser.button("4").click()
         browser.button("1").click()
         submit("Send a tombstone")
         newest_is("text a tombstone null")
@@ -453,8 +518,7 @@ def test_masked_fields_are_listed_and_a_masked_record_is_not_copied(tmp_path: Pa
             node.acl("bob", "ALL", topic)
         browser.url = f"http://127.0.0.1:{node.console_port}"
         browser.open("topics/plain/masks")
-        browser.find("[name=user]").send_keys("bob")
-        browser.find("[name=password]").send_keys("bob", Keys.ENTER)
+        browser.log_in("bob", "bob")
         browser.shows("has no masked.tags")
         browser.complaints()
         browser.open("topics/people")
@@ -504,14 +568,8 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
             done = tool("cluster-mirrors", "--bootstrap-server", west.address, "--mirror", "east", *action)
             assert done.returncode == 0, done.stderr
 
-        def shows_after_reload(text: str) -> None:
-            def has_it() -> bool:
-                browser.open("mirrors")
-                return text in browser.text()
-
-            until(f"the page shows {text!r}", has_it)
-
-        shows_after_reload("MIRRORING")
+        browser.open("mirrors")
+        browser.shows("MIRRORING")
         for button, result in (("Pause", "PAUSED"), ("Fail over", "Failed over at offset")):
             browser.button(button).click()
             if button == "Fail over":
@@ -522,7 +580,7 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
                 browser.fill(source="goes on taking writes")
             browser.button(button, "dialog").click()
             until("the dialog is closed", lambda: not browser.text("dialog"))
-            shows_after_reload(result)
+            browser.shows(result)
             assert ("the source" if button == "Pause" else "this cluster") in browser.text("tbody tr")
         assert browser.complaints() == []
     finally:
@@ -559,17 +617,11 @@ def test_a_user_sees_only_resources_that_acls_allow(tmp_path: Path, browser: Bro
     admin.create_topics([NewTopic("secret", 1)])["secret"].result()
     browser.url = f"http://127.0.0.1:{console}"
 
-    def log_in(user: str, password: str) -> None:
-        for name, text in (("user", user), ("password", password)):
-            browser.find(f"[name={name}]").clear()
-            browser.find(f"[name={name}]").send_keys(text)
-        browser.press(Keys.ENTER)
-
     try:
         browser.open("topics")
-        log_in("bob", "wrong")
+        browser.log_in("bob", "wrong")
         browser.shows("Authentication failed")
-        log_in("bob", "b")
+        browser.log_in("bob", "b")
         browser.shows("User:bob", "#top")
         browser.shows("no topics that you may see")
         browser.open("topics/secret")
@@ -578,12 +630,59 @@ def test_a_user_sees_only_resources_that_acls_allow(tmp_path: Path, browser: Bro
         browser.shows("users who may describe the cluster")
         browser.button("Log out", "header").click()
         browser.shows("Password")
-        log_in("admin", "a")
+        browser.log_in("admin", "a")
         browser.shows("User:admin", "#top")
         browser.open("topics")
         browser.shows("secret")
     finally:
         node.end()
+
+
+def test_tabs_have_their_own_sessions_and_a_logout_leaves_nothing_behind(tmp_path: Path, browser: Browser) -> None:
+    driver = browser.driver
+    with AccessNode(tmp_path) as node:
+        node.web("admin").create("wages")
+        assert node.console("admin").ask("message-send", topic="wages", value=SECRET).status == 200
+        browser.url, first = f"http://127.0.0.1:{node.console_port}", driver.current_window_handle
+        browser.open("topics/wages")
+        browser.log_in("admin", "admin")
+        browser.shows(SECRET)
+
+        driver.switch_to.new_window("tab")
+        browser.open("topics")
+        browser.log_in("bob", "bob")
+        browser.shows("no topics that you may see")
+        browser.button("Log out", "header").click()
+        browser.shows("Password")
+        driver.close()
+        driver.switch_to.window(first)
+        browser.find("Partitions", By.LINK_TEXT).click()
+        browser.shows("Topic id")
+        driver.back()
+        browser.shows(SECRET)
+
+        # The browser keeps the page with the record, since the next one is another document.
+        driver.get(f"{browser.url}/?again#/groups")
+        browser.button("Log out", "header").click()
+        browser.shows("Password")
+        driver.back()
+        browser.shows("Password")
+        assert SECRET not in driver.page_source
+        driver.get("about:blank")
+
+
+def test_an_acl_that_can_never_match_is_refused(tmp_path: Path, browser: Browser) -> None:
+    with AccessNode(tmp_path) as node:
+        browser.url = f"http://127.0.0.1:{node.console_port}"
+        browser.open("security")
+        browser.log_in("admin", "admin")
+        browser.button("Add an ACL").click()
+        browser.fill(permission="Deny", principal="User:bob", host="localhost", name="wages")
+        browser.button("Add", "dialog").click()
+        browser.shows("can never match", "dialog")
+        browser.submit("Add", host="127.0.0.1")
+        browser.shows("User:bob\tDeny")
+        browser.driver.get("about:blank")
 
 
 def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_path: Path, browser: Browser) -> None:
@@ -597,8 +696,7 @@ def test_a_role_is_made_and_the_permissions_of_its_members_are_explained(tmp_pat
         node.acl("", "READ", "pay.secret", principal=f"Group:{MARKUP}", permission="DENY")
         browser.url = f"http://127.0.0.1:{node.console_port}"
         browser.open("security/roles")
-        browser.find("[name=user]").send_keys("admin")
-        browser.find("[name=password]").send_keys("admin", Keys.ENTER)
+        browser.log_in("admin", "admin")
         browser.shows("No ACL names a role")
         browser.complaints()
         submit("Assign a role", "Assign", role="reader", principal="Group:/staff")
@@ -704,6 +802,6 @@ def test_open_lists_follow_the_cluster_and_have_counts_units_and_samples(tmp_pat
         browser.screenshot("tables")
         browser.open("topics")
         node.kill()
-        browser.shows("This list may be out of date")
+        browser.shows("This is out of date")
         browser.driver.get("about:blank")
         browser.complaints()

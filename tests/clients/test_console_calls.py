@@ -198,8 +198,8 @@ def test_emptying_needs_the_right_and_spares_unconfirmed_records(node: AccessNod
     assert admin.ask("message-send", topic="emptied", partition=1, value="later").status == 200
     node.acl("bob", "WRITE", "emptied")
     assert bob.ask("topic-empty", **asked).status == 403
-    for wrong in ({"id": "another"}, {"ends": [1]}, {"ends": [1, -1]}):
-        assert admin.ask("topic-empty", **asked | wrong).status == 400
+    for wrong, status in (({"id": "another"}, 409), ({"ends": [1]}, 409), ({"ends": [1, -1]}, 400)):
+        assert admin.ask("topic-empty", **asked | wrong).status == status
     assert len(listed(admin, "emptied")) == 3
     node.acl("bob", "DELETE", "emptied")
     assert bob.ask("topic-empty", **asked).status == 200

@@ -2,8 +2,10 @@
 
 import os
 import re
+import signal
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,13 +32,19 @@ INNER_PATHS += [f"security/{tab}" for tab in ("roles", "groups", "permissions/Us
 INNER_PATHS += [f"topics/{LONG_NAME}", "groups/billing", "dead-letters/dlq.jobs", "tenants/shop."]
 INNER_PATHS += ["schemas/shop.orders-value", "schemas/shop.orders-value/check"]
 INNER_PATHS += ["brokers/1", "brokers/1/loggers", "clients/shop.orders"]
+# The texts of all that is green, or says that all is well.
+CLAIMS = """
+    return [...document.querySelectorAll('main .good, main .is-good, .verdict h2')]
+        .filter((one) => one.tagName !== 'H2' || /is healthy|works/.test(one.innerText))
+        .map((one) => one.innerText)"""
+# A page must tell of a fault within this time.
+NOTICE_SECONDS = 10
 
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    browser = Browser()
-    yield browser
-    browser.driver.quit()
+    with Browser() as browser:
+        yield browser
 
 
 @pytest.fixture(scope="module")
@@ -62,29 +70,14 @@ def check_every_page(browser: Browser, inner_paths: list[str], name: str) -> Non
     paths = browser.driver.execute_script(SIDEBAR_PATHS)
     assert {"", "tenants", "quotas", "reassignments", "dead-letters"} <= set(paths)
     for path in paths + inner_paths:
-        browser.open(path, PATIENCE_SECONDS)
+        browser.go(path)
+        browser.settled(PATIENCE_SECONDS)
         assert browser.driver.find_elements(By.CSS_SELECTOR, ".fault") == [], f"{path}: {browser.text()}"
         for size in (PHONE, LAPTOP):
             browser.resize(size)
             assert browser.sideways_scrollers() == [], f"{path} at {size}"
             browser.screenshot(f"{name}-{size[0]}-{path.replace('/', '-')[:40]}")
         assert browser.complaints() == [], path
-
-
-def reopen_until(page: Browser, path: str, text: str) -> None:
-    """Loads a page again and again, which is faster than its own refresh."""
-
-    def has_text() -> bool:
-        page.open(path)
-        return text in page.text()
-
-    until(f"the page shows {text!r}", has_text)
-
-
-def submit(page: Browser, button: str, **fields: str) -> None:
-    page.fill(**fields)
-    page.button(button, "dialog").click()
-    until("the dialog is closed", lambda: not page.text("dialog"))
 
 
 def test_every_page_fits_a_laptop_and_a_phone(page: Browser) -> None:
@@ -150,12 +143,14 @@ def test_an_open_transaction_is_listed_until_it_ends(shop: Shop, page: Browser) 
     producer.begin_transaction()
     producer.produce("shop.customers", "anna", partition=1)
     assert producer.flush(60) == 0
-    reopen_until(page, "transactions", "shop.customers\t1\topen\tcheckout")
+    page.open("transactions")
+    page.shows("shop.customers\t1\topen\tcheckout")
     # Without its records the transaction holds no reader back, but it is still open.
     admin = AdminClient({"bootstrap.servers": shop.address})
     for deleted in admin.delete_records([TopicPartition("shop.customers", 1, OFFSET_END)]).values():
         deleted.result(60)
-    reopen_until(page, "transactions", "shop.customers\t1\topen\tcheckout")
+    page.open("transactions")
+    assert "shop.customers\t1\topen\tcheckout" in page.text()
     producer.commit_transaction(60)
     until("it is gone", lambda: "checkout" not in page.text())
 
@@ -163,19 +158,21 @@ def test_an_open_transaction_is_listed_until_it_ends(shop: Shop, page: Browser) 
 def test_a_full_tenant_is_shown_wherever_it_matters_until_its_limit_is_raised(page: Browser) -> None:
     page.open("tenants/ads.")
     page.button("Change limits").click()
-    submit(page, "Save", disk="1KiB")
-    reopen_until(page, "tenants", "writes refused")
+    assert "the brokers will refuse its records" in page.preview("Save", disk="1KiB")
+    page.submit("Save")
+    page.shows("writes refused")
     page.open("topics")
     page.shows("ads.clicks\t1\t3\ttenant is full")
     page.open("topics/ads.clicks")
     page.shows("refuse records")
 
-    reopen_until(page, "", "its records are refused: see vltava tenants")
+    page.open("")
+    page.shows("its records are refused: see vltava tenants")
     assert "healthy" not in page.text(".verdict")
     page.find("Tenant ads.", By.LINK_TEXT).click()
     page.button("Change limits").click()
-    submit(page, "Save", disk="1GiB")
-    reopen_until(page, "tenants/ads.", "writes accepted")
+    page.submit("Save", disk="1GiB")
+    page.shows("writes accepted")
 
 
 def test_a_quota_is_added_and_changed(shop: Shop, page: Browser) -> None:
@@ -184,10 +181,10 @@ def test_a_quota_is_added_and_changed(shop: Shop, page: Browser) -> None:
     page.fill(user="ads", consumer_byte_rate="fast")
     page.button("Save", "dialog").click()
     page.shows('"fast" is not a size', "dialog")
-    submit(page, "Save", consumer_byte_rate="2MiB")
+    page.submit("Save", consumer_byte_rate="2MiB")
     page.shows("User ads")
     page.find("[aria-label='Change the quotas of User ads']").click()
-    submit(page, "Save", consumer_byte_rate="", producer_byte_rate="1000")
+    page.submit("Save", consumer_byte_rate="", producer_byte_rate="1000")
 
     def quotas() -> list[str]:
         return re.findall(r"\w+_rate=\d+", shop.run("configs --describe --user ads"))
@@ -197,7 +194,8 @@ def test_a_quota_is_added_and_changed(shop: Shop, page: Browser) -> None:
 
 def test_a_reassignment_shows_its_progress(shop: Shop, page: Browser) -> None:
     plan = shop.start_slow_move("archive")
-    reopen_until(page, "reassignments", " % · ")
+    page.open("reassignments")
+    page.shows(" % · ")
     assert "1\npartition is moving" in page.text() and "archive-0\t1\t2\t1" in page.text()
     page.resize(PHONE)
     assert page.sideways_scrollers() == []
@@ -218,7 +216,7 @@ def test_dead_letters_are_previewed_and_sent_back_once(shop: Shop, page: Browser
     page.press(Keys.ENTER)
     page.button("Send 3 records back").click()
     page.shows("3 records to jobs", "dialog")
-    submit(page, "Send")
+    page.submit("Send")
     page.shows("3\nsent")
 
     page.driver.refresh()
@@ -230,10 +228,11 @@ def test_dead_letters_are_previewed_and_sent_back_once(shop: Shop, page: Browser
 def test_the_headline_follows_the_verdict_of_cluster_status(shop: Shop, page: Browser) -> None:
     def agrees(verdict: str, headline: str) -> None:
         until(f"the cluster is {verdict}", lambda: shop.verdict() == verdict)
-        reopen_until(page, "", f"says: {verdict}")
+        page.shows(f"says: {verdict}")
         assert headline in page.text(".verdict")
 
     shop.run("topics --create --topic fragile --replica-assignment 1:3 --config min.insync.replicas=1")
+    page.open("")
     agrees("well", "The cluster ")
     shop.servers[3].stop()
     agrees("degraded", "The cluster is degraded.")
@@ -241,6 +240,68 @@ def test_the_headline_follows_the_verdict_of_cluster_status(shop: Shop, page: Br
     shop.run("configs --alter --topic fragile --add-config min.insync.replicas=2")
     agrees("failing", "Parts of the cluster are failing.")
     assert page.find(".health li a").get_attribute("hash") == "#/topics/fragile/partitions", "the worst comes first"
+    shop.start()
+    shop.run("topics --delete --topic fragile")
+
+
+def test_a_refresh_keeps_the_focus_and_the_order(shop: Shop, page: Browser) -> None:
+    page.open("topics")
+    page.button("Topic").click()
+    shop.run("topics --create --topic shop.returns")
+    page.shows("shop.returns")
+    assert page.text().index("shop.returns") < page.text().index("ads.clicks")
+    assert page.driver.switch_to.active_element.text.startswith("Topic")
+
+
+def test_no_page_says_that_all_is_well_after_a_fault(shop: Shop, page: Browser) -> None:
+    own, other = shop.servers[1], shop.servers[3]
+    page.open("")
+    paths = page.driver.execute_script(SIDEBAR_PATHS) + INNER_PATHS
+
+    def until_well() -> None:
+        page.go("topics")
+        until("all is well", lambda: not page.text("#pulse") and "healthy" in page.driver.execute_script(CLAIMS))
+
+    def check_pages(fault: str, notice: str) -> None:
+        until(f"the page tells that {fault}", lambda: re.search(notice, page.text("#pulse")), NOTICE_SECONDS)
+        for path in ["topics", *paths]:
+            page.go(path)
+            # Some pages wait for the node that is away.
+            with suppress(AssertionError):
+                page.settled(0.2)
+            banner, claims = page.driver.execute_script(f"return [pulse.innerText, (() => {{ {CLAIMS} }})()]")
+            assert banner, f"{path} when {fault}"
+            # Once the cluster knows of the fault, the parts that it has spared are green again.
+            assert not claims or (path and "may be out of date" not in banner), f"{path} when {fault}: {claims}"
+            page.screenshot(f"{fault.replace(' ', '-')}-{path.replace('/', '-')[:40]}")
+
+    for node, fault, notice in (other, "a node hangs", "Broker 3"), (own, "its node hangs", "node does not answer"):
+        until_well()
+        node.process.send_signal(signal.SIGSTOP)
+        try:
+            check_pages(fault, notice)
+        finally:
+            node.process.send_signal(signal.SIGCONT)
+
+    until_well()
+    other.kill()
+    check_pages("a node is dead", "Broker 3")
+    shop.start()
+    until_well()
+
+
+def test_a_search_and_a_reset_name_a_partition_without_a_leader(shop: Shop, page: Browser) -> None:
+    shop.run("topics --create --topic scattered --replica-assignment 1,3")
+    shop.until_known("scattered")
+    shop.run("consumer-groups --reset-offsets --group gatherers --topic scattered --to-earliest --execute")
+    shop.servers[3].stop()
+
+    page.open("topics/scattered?find=x")
+    page.shows("no leader answers: scattered-1.")
+    page.open("groups/gatherers")
+    page.button("Reset offsets").click()
+    page.button("Reset", "dialog").click()
+    page.shows("scattered-1", "dialog .fault")
     shop.start()
 
 

@@ -1,9 +1,9 @@
-"""A short run of `scripts/crash`. The duration of restarts is not checked: the machine may be busy."""
+"""One node is killed under load, and loses nothing that it has acknowledged."""
 
 import re
 from pathlib import Path
 
-from drills import crash
+from support import crash
 
 
 def test_nothing_acknowledged_is_lost_by_kill_under_load(tmp_path: Path) -> None:

@@ -46,6 +46,22 @@ def test_without_arguments_it_describes_each_drill() -> None:
     assert len(described) == len(set(described)), "two drills have the same short name"
 
 
+def long_parts() -> list[list[str]]:
+    listing = subprocess.run([SCRIPTS / "test-long", "--list"], check=True, capture_output=True, text=True).stdout
+    return [line.split() for line in listing.splitlines()]
+
+
+def test_the_long_command_runs_each_drill() -> None:
+    run = {word.removeprefix("scripts/") for part in long_parts() for word in part if word.startswith("scripts/")}
+    # That one needs the files of a release, and is a later step of making one.
+    assert entries().keys() - run == {"release-drill"}
+
+
+def test_the_weekly_workflow_runs_each_group_of_the_long_command() -> None:
+    [groups] = re.findall(r"group: \[(.*)\]", (TOP / ".github/workflows/weekly.yml").read_text())
+    assert set(groups.split(", ")) == {part[0] for part in long_parts()}
+
+
 def test_an_unknown_name_is_refused() -> None:
     ended = subprocess.run([DRILL, "nothing"], check=False, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout) == (2, "")

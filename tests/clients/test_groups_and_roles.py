@@ -117,7 +117,7 @@ def test_groups_and_roles_allow_and_any_denial_wins(node: AccessNode) -> None:
 def test_only_who_may_change_acls_can_grant_a_role(node: AccessNode, tmp_path: Path) -> None:
     admin(node, "acls --add --allow-principal Role:root --preset SystemAdmin")
     admin(node, "acls --add --allow-principal User:eve --topic *")
-    admin(node, "acls --add --allow-principal User:eve --topic /roles/ --resource-pattern-type prefixed")
+    node.acl("eve", "ALL", "/roles/", pattern_type="PREFIXED")
     admin(node, "acls --add --allow-principal User:eve --operation CreateTokens --user-principal Role:root")
     admin(node, "acls --add --allow-principal Group:owners --preset UserAdmin")
     grant = "acls --add --role root --allow-principal User:eve"

@@ -143,6 +143,8 @@ def test_bad_bodies_get_a_reason(web: Web) -> None:
     assert [web.code("POST", records, body) for body in (b"", b"[]", b'{"value":', b"{]}")] == [422, 400, 400, 400]
     deep = b'{"value":{"type":"AVRO","schema":"\\"int\\"","data":' + b"[" * 100_000 + b"]" * 100_000 + b"}}"
     assert web.code("POST", records, deep) == 400
+    refused = web.call("POST", records, {"partition_id": 7, "value": {"type": "STRING", "data": "a"}})
+    assert (refused.status, refused.body["error_code"]) == (404, 40402)
     assert web.code("POST", "/topics/refusing", {"records": [{}] * 10_001}, "json") == 400
     assert web.code("POST", "/topics/refusing", {"records": [{"value": "YQ=="}, {"value": "?"}]}, "binary") == 400
     assert web.code("POST", "/topics/refusing", {"records": [{"value": 1}]}, "avro") == 42202

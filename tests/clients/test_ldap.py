@@ -1,18 +1,21 @@
 """Passwords and groups from OpenLDAP. scripts/ldap-drill has the long outage."""
 
+import base64
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
 from drills.ldap_drill import Revocation, outage, refuse_tricks
 from support import apache_kafka
-from support.access import AccessNode, token
+from support.access import PLAIN, AccessNode, by_scram, logs_in, token
+from support.browser import Browser, needs_chromium
 from support.directory import SLAPD, Directory, group, user
-from support.directory_users import Librdkafka, allow, log_in, log_of, node_of
+from support.directory_users import TOPIC, Librdkafka, allow, log_in, log_of, node_of
+from support.messages import Connection
 from support.node import until
 from support.web import Web, tool
 
@@ -21,6 +24,7 @@ pytestmark = [
     pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing()),
 ]
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
+DELEGATION_TOKEN_EXPIRED = 66
 QUICK = {"ldap.refresh.interval.ms": 500}
 
 
@@ -71,6 +75,21 @@ def test_passwords_and_nested_groups_count_until_they_change(tmp_path: Path, dir
         assert "disabled" in admin.ok("POST", "/api/permissions", {"principal": "carol"})["refusal"]
 
 
+@needs_chromium
+def test_a_browser_logs_in_until_its_user_is_disabled(tmp_path: Path, directory: Directory) -> None:
+    with node_of(tmp_path, directory.settings() | QUICK) as node, Browser() as browser:
+        allow(node, "staff")
+        browser.url = f"http://127.0.0.1:{node.console_port}"
+        browser.open("topics")
+        browser.log_in("alice", "wrong")
+        browser.shows("Authentication failed")
+        browser.log_in("alice", "alice-secret")
+        browser.shows(f"{TOPIC}\t1")
+        directory.disable("alice")
+        browser.shows("Password")
+        assert "User:alice" not in browser.text("body")
+
+
 def test_an_entry_cannot_stand_in_for_a_user_of_the_settings(tmp_path: Path, directory: Directory) -> None:
     settings = {"ldap.group.authorization.enable": "false", "login.shared.users": "dora"}
     settings["super.users"] = "User:admin;User:ANONYMOUS;User:bob;User:dora"
@@ -91,6 +110,60 @@ def test_an_entry_cannot_stand_in_for_a_user_of_the_settings(tmp_path: Path, dir
         (tmp_path / "exposed").write_text(Path(node.file).read_text() + exposed)
         checked = tool("config", "check", tmp_path / "exposed")
         assert checked.returncode != 0 and "ldap.plaintext.passwords" in checked.stdout + checked.stderr, checked
+
+
+def test_a_namesake_in_the_directory_gives_only_its_denials(tmp_path: Path, directory: Directory) -> None:
+    settings = directory.settings() | {"login.shared.users": "dora"}
+    with node_of(tmp_path, settings, "PLAIN,SCRAM-SHA-256") as node:
+        allow(node, "staff")
+        admin = node.console("admin")
+        for name in "alice", "dora":
+            assert admin.ask("user-set", user=name, mechanism="SCRAM-SHA-256", password="own").status == 200
+        until("the passwords work", lambda: logs_in(node, "dora", "own"))
+        assert [status(node, f"{name}:own") for name in ("alice", "dora")] == [403, 200]
+        assert "login.shared.users" in log_of(node)
+
+        node.acl("alice", "ALL", "pay")
+        assert status(node, "alice:own") == 200
+        node.acl("", "ALL", "pay", principal="Group:payments", permission="DENY")
+        assert status(node, "alice:own") == 403
+
+
+@pytest.mark.parametrize("name", ["carol", "listed"])
+def test_a_token_ends_with_its_user_in_the_directory_or_the_settings(
+    tmp_path: Path, directory: Directory, name: str
+) -> None:
+    accounts = "listener.name.users.plain.sasl.jaas.config"
+    settings = {"ldap.group.authorization.enable": "false", "delegation.token.secret.key": "key"}
+    settings[accounts] = f'{PLAIN} user_admin="admin" user_listed="listed-secret";'
+    with (
+        node_of(tmp_path, directory.settings() | QUICK | settings, "PLAIN,SCRAM-SHA-256") as node,
+        ExitStack() as stack,
+    ):
+
+        def by_plain(user: str, password: str) -> Connection:
+            connection = stack.enter_context(closing(Connection(node.port)))
+            connection.ask("SaslHandshake", 1, {"mechanism": "PLAIN"})
+            assert not connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"\0{user}\0{password}".encode()})[
+                "error_code"
+            ]
+            return connection
+
+        asked = {"max_lifetime_ms": -1, "renewers": [{"principal_type": "User", "principal_name": "admin"}]}
+        made = by_plain(name, f"{name}-secret").ask("CreateDelegationToken", 2, asked)
+        its_token = made["token_id"], base64.b64encode(made["hmac"]).decode(), ",tokenauth=true"
+        until("the token works", lambda: logs_in(node, *its_token))
+        job = stack.enter_context(closing(by_scram(node, *its_token)))
+        renewer, renewal = by_plain("admin", "admin"), {"hmac": made["hmac"], "renew_period_ms": -1}
+        assert renewer.ask("RenewDelegationToken", 2, renewal)["error_code"] == 0
+
+        if name == "carol":
+            directory.change(user(name), "changetype: delete")
+        else:
+            change = ["--alter", "--broker=1", "--add-config", f'{accounts}={PLAIN} user_admin="admin";']
+            tool("configs", "-b", f"127.0.0.1:{node.ports[3]}", *change).check_returncode()
+        assert job.socket.recv(1) == b"" and not logs_in(node, *its_token)
+        assert renewer.ask("RenewDelegationToken", 2, renewal)["error_code"] == DELEGATION_TOKEN_EXPIRED
 
 
 def test_a_connection_ends_without_a_further_request(tmp_path: Path, directory: Directory) -> None:

@@ -41,8 +41,12 @@ def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites, tmp_path: 
     received = west.batches_as("bob", "people", 2)
     assert person(second, 0, "") in received and SECRET.encode() not in received
 
-    # Both clusters give the next id to another schema.
-    third = west.add_schema("people-value", PERSON | {"fields": PERSON["fields"][::-1]})
+    # An import takes the source's next id for another schema.
+    third, web = second + 1, west.web_as("admin")
+    web.ok("PUT", "/mode/people-value?force=true", {"mode": "IMPORT"})
+    other = json.dumps(PERSON | {"fields": PERSON["fields"][::-1]})
+    web.ok("POST", "/subjects/people-value/versions", {"schema": other, "id": third})
+    web.ok("DELETE", "/mode/people-value")
     assert east.add_schema("people-value", PERSON) == third
     east.put("people", [person(third, 2)])
     west.topic("people").until_offset(LATEST, 3)
@@ -51,6 +55,7 @@ def test_readers_of_a_mirror_wait_until_an_id_is_proved(sites: Sites, tmp_path: 
     west.mirror("east", "--stop", "--now", "--no-fence")
     west.mirror("east", "--delete")
     assert west.fetch_as("bob", "people", 2)["error_code"] == REPLICA_NOT_AVAILABLE
+    assert west.add_schema("later-value", '"long"') >= 100_000_000, "the source may have used the next ids"
     west.put("people", [person(third, 3, "its own")])
     assert b"its own" in west.fetch_as("bob", "people", 3)["records"]
 
@@ -78,6 +83,7 @@ def test_a_stop_waits_for_consent_although_no_fetcher_has_seen_a_masked_record(s
     west.mirror("east", "--start", "--topics", "people")
     west.mirror("east", "--alter", "--delete-config", "mirror.accept.masked.records")
     until("the consent is gone", lambda: 'records":"true' not in west.mirror("east", "--describe", "--json"))
+    until("the mirror waits", lambda: "a failover would lose them" in west.mirror("east", "--describe"))
     with pytest.raises(Refused, match="not all topics are writable"):
         west.mirror("east", "--stop", "--timeout", "1")
     until("the reason is shown", lambda: "set mirror.accept.masked.records=true" in west.mirror("east", "--describe"))

@@ -264,6 +264,9 @@ def test_only_a_user_with_the_right_lifts_a_mask(site: MaskedSite, broker: int) 
     for change in (tags(0, "PCI"), tags(0, ""), tags(1, None), tags(3, "PII"), strategy):
         assert alter("bob", "IncrementalAlterConfigs", change) == DENIED
     assert alter("bob", "AlterConfigs", {"name": "masked.tags", "value": "PCI"}) == DENIED
+    for api in "IncrementalAlterConfigs", "AlterConfigs":
+        misspelt = tags(0, "PPI") if api.startswith("Incremental") else {"name": "masked.tags", "value": "PPI"}
+        assert alter("ann", api, misspelt) == KafkaError.INVALID_CONFIG
     assert alter("bob", "AlterConfigs", {"name": "retention.ms", "value": "-1"}) == 0
     assert alter("bob", "IncrementalAlterConfigs", tags(2, "PCI")) == 0
     assert alter("bob", "IncrementalAlterConfigs", tags(2, "a/b")) == KafkaError.INVALID_CONFIG
@@ -316,8 +319,7 @@ def test_tags_cannot_be_taken_from_the_registry_without_the_right(site: MaskedSi
     # Their permission for all topics does not let them change this one, over HTTP either.
     forged = {"key": {"type": "JSON", "data": {"keytype": "NOOP", "magic": 0}}}
     cluster_id = ann.ok("GET", "/v3/clusters")["data"][0]["cluster_id"]
-    answer = ann.ok("POST", f"/v3/clusters/{cluster_id}/topics/_schemas/records", forged)
-    assert answer["error_code"] == 40301, answer
+    assert ann.code("POST", f"/v3/clusters/{cluster_id}/topics/_schemas/records", forged) == 40301
     both = "--allow-principal=User:ann", "--allow-principal=User:bob"
     site.run("acls", "--add", *both, "--operation=All", "--topic=_schemas")
     until("the leader has the ACLs", lambda: site.run("acls", "--list", "--topic=_schemas").count("principal=") == 2)

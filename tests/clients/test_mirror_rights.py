@@ -5,8 +5,8 @@ from pathlib import Path
 
 from confluent_kafka import Producer, TopicPartition
 
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of, stage_in
+from support.crash_txn import client
 from support.node import binary, write_properties
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -137,6 +137,16 @@ def test_the_copier_needs_the_rights_that_the_docs_name_and_no_others(tmp_path: 
         allow(destination, "owner", GROUP, "Read")
         link.await_problems()
         stage.until("all arrives", lambda: all(arrived()))
+
+        # After a failover, the link could not keep the producers out of the source.
+        def check() -> subprocess.CompletedProcess[str]:
+            where = ["-b", destination.address, "--source-server", source.address, "--mirror", "east"]
+            return subprocess.run([binary(), "link", "check", *where], capture_output=True, text=True, check=False)
+
+        refused = check()
+        assert refused.returncode == 1 and "may not fence" in refused.stdout, refused
+        allow(source, "link", TOPIC, "AlterConfigs")
+        assert "fence" not in check().stdout
 
         commit(source, 7)
         assert link.stop("orders", "--no-fence")["in_order"]

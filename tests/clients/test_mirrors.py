@@ -7,11 +7,11 @@ import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, output_of, run, stage_in
 from drills.mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
 from drills.mirror_moves import switch
 from support import TOP, apache_kafka
+from support.crash_txn import client
 from support.mixed_cluster import PASSWORD, jaas
 from support.node import KAFKA, binary
 

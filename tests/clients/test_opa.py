@@ -17,6 +17,7 @@ from confluent_kafka import Consumer
 from support import TOP
 from support.access import AccessNode, token
 from support.acl_requests import BATCH, BATCH_IN_TRANSACTION
+from support.browser import Browser, needs_chromium
 from support.directory_users import TOPIC, ConsoleSession, Librdkafka, Rest, Writer, connection_of
 from support.messages import Codec, Connection, Fields, Reader, api, encode
 from support.node import Server, free_ports, until
@@ -235,6 +236,30 @@ def test_a_regular_expression_subscribes_to_the_allowed_topics(shared: Pair) -> 
         consumer.subscribe(["^re-.*"])
         until("it has partitions", lambda: consumer.poll(0.1) is None and consumer.assignment())
         assert {one.topic for one in consumer.assignment()} == {"re-open-1", "re-open-2"}
+
+
+@needs_chromium
+def test_a_browser_shows_what_the_policy_refuses(shared: Pair) -> None:
+    opa, node = shared
+    node.web("admin").create("letters")
+    assert node.console("admin").ask("message-send", topic="letters", value="Dear Carol").status == 200
+    opa.grant("carol", "letters")
+    with Browser() as browser:
+        browser.url = f"http://127.0.0.1:{node.console_port}"
+        browser.open("topics/letters")
+        browser.log_in("carol", "carol-secret")
+        browser.shows("Dear Carol")
+        browser.go("topics/letters/partitions")
+        browser.shows("Topic id")
+        browser.button("Delete").click()
+        browser.fill(topic="letters")
+
+        opa.grant("carol")
+        browser.shows("authorization failed")
+        assert "Topic id" not in browser.text()
+        browser.button("Delete", "dialog").click()
+        browser.shows("authorization failed", "dialog")
+    assert "letters" in run(node, "topics --list")
 
 
 def test_tools_say_that_a_policy_decides(shared: Pair) -> None:

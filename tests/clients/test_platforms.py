@@ -5,7 +5,7 @@ import json
 import shlex
 import uuid
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -133,6 +133,25 @@ def test_without_a_prefix_conflicts_of_names_and_ids_are_told(sites: list[Site])
     assert us.messages("admin", "late", 1)
 
 
+def test_a_mirror_is_not_open_to_a_user_whom_its_source_denies(sites: list[Site]) -> None:
+    eu, _, hub = sites
+    denial = "acls --add --deny-principal User:bob --operation Read --topic"
+    for topic in "salaries", "bonuses":
+        eu.do(f"topics --create --topic {topic}")
+    eu.do(f"{denial} salaries")
+    hub.link("pay", eu, "mirror.topic.prefix=pay.", "mirror.sync.interval.ms=100")
+    with pytest.raises(Refused, match=r"lacks the ACL that denies pay\.salaries to User:bob"):
+        hub.mirror("pay", "--start", "--topics", "salaries")
+    hub.do(f"{denial} pay.salaries")
+    hub.mirror("pay", "--start", "--topics", "salaries,bonuses")
+
+    eu.do(f"{denial} bonuses")
+    hub.until_told("pay", "denies pay.bonuses to User:bob")
+    eu.put("bonuses", [b"x"])
+    hub.set_link("--alter", "pay", {"mirror.accept.open.access": "true"})
+    assert hub.messages("bob", "pay.bonuses", 1)
+
+
 def test_a_mirror_stores_nothing_in_clear_after_its_source_gets_a_key(sites: list[Site]) -> None:
     eu, us, _ = sites
     eu.do("topics --create --topic cards")
@@ -193,6 +212,10 @@ def test_pseudonyms_need_the_right_secret_and_a_standby_hides_as_much(sites: lis
         assert (letter.key(), letter.value()) == (masked.key(), masked.value())
         assert ("__dlq.errors.topic", b"people") in letter.headers()
 
+    # The letters name their topic without the prefix of the mirror.
+    hub.mirror("standby", "--start", "--topics", "dlq.people")
+    assert [letter.value() for letter in hub.messages("bob", "copy.dlq.people", 2)] == [masked.value()] * 2
+
     hub.give_secret("pepper", bytes(32))
     until("another secret is not used", lambda: hub.fetch_as("bob", "copy.people")["error_code"] == WITHHELD)
     with pytest.raises(Refused, match="would get the real keys"):
@@ -243,6 +266,12 @@ def test_a_tenant_at_its_limit_reads_and_deletes_and_others_write(tmp_path: Path
             producer.flush()
             return not any(errors)
 
+        def status() -> str:
+            """Is empty until the cluster has recovered from its restart."""
+            with suppress(Refused):
+                return site.do("cluster status")
+            return ""
+
         site.do("acls --add --allow-principal User:admin --operation All --cluster --topic *")
         site.do("acls --add --allow-principal User:bob --operation All --topic a- --resource-pattern-type prefixed")
         limits = "quota.disk.a-=50000,quota.partitions.a-=3,quota.disk.b=50000"
@@ -252,9 +281,13 @@ def test_a_tenant_at_its_limit_reads_and_deletes_and_others_write(tmp_path: Path
             site.put(topic, [bytes(60_000 if topic == "a-big" else 1)])
         until("a follower's limit holds up its leader", lambda: not writes("a-keys") and not writes("a-big"))
         assert writes("a-keys", None) and writes("b") and site.messages("bob", "a-big", 1)
+        site.stop()
+        site.start()
+        until("broker 2 leads again", lambda: writes("b"))
+        assert not writes("a-big"), "a restart lifts the limit"
         seen = json.loads(site.do("tenants --json", "bob"))["brokers"]["2"]
         assert [(one["prefix"], one["partitions"], one["bytes"] > 50_000) for one in seen] == [("a-", 2, True)]
-        until("the status warns", lambda: "has used up its disk space" in site.do("cluster status"))
+        until("the status warns", lambda: "has used up its disk space" in status())
         (file := tmp_path / "offsets").write_text(
             '{"version":1,"partitions":[{"topic":"a-big","partition":0,"offset":-1}]}'
         )

@@ -26,7 +26,7 @@ from support.tiered_cluster import BROKER, EAGER, EARLIEST, LATEST, TIERED, Brok
 from support.web import tool
 
 CORRUPT, UNKNOWN_TOPIC, NOT_LEADER, RETRY, UNKNOWN_MEMBER, INVALID_RECORD = 2, 3, 6, 19, 25, 87
-FENCED = 110
+OUT_OF_ORDER, FENCED = 45, 110
 DAY_MS = 86_400_000
 # Moves the wall clock of a process by 30 days while the file in AHEAD or in BEHIND exists.
 WRONG_CLOCK = """
@@ -45,15 +45,36 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 """
 
 
+def numbered(topic: str, producer: int, epoch: int, sequence: int) -> dict[str, Any]:
+    """A produce request with one record of an idempotent producer."""
+    body = BATCH[21:43] + struct.pack(">qhi", producer, epoch, sequence) + BATCH[57:]
+    return produce_request(topic, batch=BATCH[:17] + base64.b64decode(crc32c(body)) + body)
+
+
 def send(dev: Dev, topic: str, producer: int, *sequences: int, node: int = 1, epoch: int = 0) -> list[int]:
     """Sends batches of one record, each on a new connection, and returns the error codes."""
     codes = []
     for sequence in sequences:
-        body = BATCH[21:43] + struct.pack(">qhi", producer, epoch, sequence) + BATCH[57:]
-        request = produce_request(topic, batch=BATCH[:17] + base64.b64decode(crc32c(body)) + body)
+        request = numbered(topic, producer, epoch, sequence)
         with closing(dev.connect(node)) as connection:
             codes.append(connection.ask("Produce", 9, request)["responses"][0]["partition_responses"][0]["error_code"])
     return codes
+
+
+def test_a_batch_that_reaches_a_new_leader_early_is_retried_and_only_a_real_gap_is_final(tmp_path: Path) -> None:
+    with running(tmp_path, 2) as nodes:
+        topic = nodes.create([1, 2], settings={"retention.ms": -1})
+
+        def codes(broker: int, *sequences: int) -> list[int]:
+            answers = [nodes.ask("Produce", 9, numbered(topic.name, 1, 0, it), broker) for it in sequences]
+            return [it["responses"][0]["partition_responses"][0]["error_code"] for it in answers]
+
+        assert codes(1, 0, 1) == [0, 0]
+        topic.move([2, 1])
+        # The producer has no answer for 1 and 2, and only 1 has arrived.
+        assert codes(2, 3, 4, 1, 2, 3, 4) == [RETRY, RETRY, 0, 0, 0, 0]
+        assert codes(2, 7, 8, 7) == [RETRY, RETRY, OUT_OF_ORDER]
+        assert topic.offset(LATEST) == 5
 
 
 def test_no_batch_overtakes_a_refused_one(tmp_path: Path) -> None:

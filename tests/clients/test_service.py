@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from drills import crash
+from support import crash
 from support.node import Node, until
 
 # A node alone has nobody to hand its partitions to: it only answers what it has received, and closes its logs.

@@ -15,10 +15,10 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of, run, stage_in
 from drills.mirror_switch import move_clients
 from support import apache_kafka
+from support.crash_txn import client
 from support.messages import Connection
 from support.node import binary, free_ports, until
 from support.web import Web
@@ -279,11 +279,17 @@ def test_a_failover_fences_the_source_and_the_way_back_waits_for_a_member(sides:
     assert west.producer_id() > 1 << 48 > east.producer_id()
     west.link.ask("--pause")
     assert east.write("orders", 5)
+    # The sync first sees this trial in the failover itself.
+    east.commit("tried", "orders", 3)
+    west.commit("tried", "orders", 8)
     with closing(Consumer(client(east.address, **{"group.id": "g", "enable.auto.commit": False}))) as member:
         east.commit("g", "orders", 15)
         member.subscribe(["orders"])
         until("it is a member", lambda: member.poll(0.1) or member.assignment())
         at = west.link.stop("orders", "--now", "--fence")["partitions"][0]["stopped_at"]
+        assert west.committed("tried", "orders", 1) == [3]
+        # The failover has lost records, so the group reads again up to there.
+        west.commit("g", "orders", at)
         until(
             "the source is fenced",
             lambda: "has taken over 1 topic" in run(binary(), "cluster", "status", "-b", east.address).stdout,
@@ -517,6 +523,9 @@ def test_a_mirror_waits_if_it_cannot_take_a_mask_that_its_source_gets_later(side
     assert "every client could read it" in run(*link.command("--start", "--topics", "orders")).stderr
     link.configure("--alter", {"mirror.accept.open.access": "true"})
     until("it starts", lambda: run(*link.command("--start", "--topics", "orders")).returncode == 0)
+    link.ask("--alter", "--delete-config", "mirror.accept.open.access")
+    link.until("orders", "it waits for the consent", lambda found: "every client could read it" in str(found))
+    link.configure("--alter", {"mirror.accept.open.access": "true"})
     east.tool("configs --alter --topic orders --add-config masked.tags=PII")
     link.until("orders", "it waits", lambda found: "would not be masked here" in str(found))
     until("the standby masks too", lambda: "masked.tags=PII" in west.tool("configs --describe --topic orders"))

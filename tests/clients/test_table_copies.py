@@ -264,6 +264,24 @@ def test_a_rebuilt_table_keeps_its_properties(dev: Dev) -> None:
     until("the table is gone", lambda: "kafka.clicks" not in dev.tables())
 
 
+@pytest.mark.parametrize("mode", ["schema", "last"])
+def test_an_erased_person_does_not_return_with_a_rebuilt_table(dev: Dev, mode: str, tmp_path: Path) -> None:
+    dev.web.create(name := f"rebuilt_{mode}", 1, configs={"iceberg.mode": mode})
+    for key, value in (b"1", b"ann, at first"), (b"2", b"bob"), (b"1", b"ann, later"), (b"3", b"cid"):
+        dev.put(name, b'{"who": "%s"}' % value, key=key)
+    dev.readers.until_rows(name, 3 if mode == "last" else 4)
+    (values := tmp_path / "values").write_text("ann, later" if mode == "last" else "ann, later\nann, at first")
+    assert "Erased" in dev.tables(f"--erase=kafka.{name}", f"--values={values}", "--column=value.who", "--execute")
+
+    alter = ("configs", "-b", dev.address, "--alter", f"--topic={name}", "--add-config")
+    tool(*alter, "iceberg.mode=off").check_returncode()
+    until("the writer ends", lambda: not status(dev.address, name).get("writer"))
+    assert "not dropped" not in dev.tables("--drop", f"kafka.{name}", "--execute")
+    tool(*alter, f"iceberg.mode={mode}").check_returncode()
+    assert len(dev.readers.until_rows(name, 2)) == 2
+    assert "cid" in (files := dev.unpacked(name)) and "ann, " not in files
+
+
 def test_a_person_is_erased_from_plain_json_by_a_path(dev: Dev, tmp_path: Path) -> None:
     dev.web.create("events", configs={"iceberg.mode": "schema"})
     dev.put("events", *(json.dumps({"name": name}).encode() for name in ("Müller", "Müllerová")))

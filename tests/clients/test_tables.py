@@ -83,6 +83,9 @@ def test_a_table_outlives_its_topic_goes_on_after_an_undo_and_takes_no_namesake(
     assert status(site.address, "orders")["mode"] == "deleted"
     site.begin("orders", b"namesake")
     site.until_has_values("orders_2", b"namesake")
+    until_problem(site.address, "kafka.orders belongs to a deleted topic, and the new rows go to kafka.orders_2")
+    site.run("tables", "--alter", "kafka.orders_2", "--set", "vltava.succeeds=kafka.orders", "--execute")
+    until("the report ends", lambda: not status(site.address, "orders_2")["problems"])
     site.run("undo", "orders", "--execute")
     site.put("orders", [b"b"])
     site.until_has_values("orders", b"a", b"b")
@@ -270,7 +273,10 @@ def test_mirrored_records_wait_for_their_schema(site: Lake, tmp_path: Path) -> N
         assert not status(site.address, "far"), "a mirror does not copy iceberg.mode"
         site.set("far", "iceberg.mode=schema")
         until_problem(site.address, "far-0 waits at offset 0 for a schema: ")
-        site.add_schema("far-value", PERSON)
+        # Only an import keeps the source's id.
+        registry, version = site.web_as("admin"), origin.web_as("admin").ok("GET", "/subjects/far-value/versions/1")
+        registry.ok("PUT", "/mode/far-value", {"mode": "IMPORT"})
+        registry.ok("POST", "/subjects/far-value/versions", {key: version[key] for key in ("schema", "id", "version")})
         site.readers().until_rows("far", 1)
         # The source gets later leader epochs than the mirror has.
         for number in (1, 2):

@@ -41,9 +41,9 @@ def test_three_nodes_there_and_back_under_load(tmp_path: Path) -> None:
 
         # The way back begins with a node that has died.
         drill.cluster.servers[2].kill()
-        refused = drill.cluster.tool(*drill.takeover_options(KAFKA))
-        assert refused.returncode == 1 and "node 2: its files are not examined" in refused.stderr, refused
-        assert drill.replace(KAFKA, more=("--accept-obstacles",))[0] == 2
+        refused = drill.cluster.tool(*drill.takeover_options(KAFKA, "--check", "true"))
+        assert refused.returncode == 1 and "files are not examined" in refused.stderr, refused
+        assert drill.replace(KAFKA)[0] == 2
         drill.check()
 
 
@@ -74,7 +74,9 @@ def test_the_way_back_finds_encrypted_files_without_a_check(own_node_with: Calla
         return tool(*line.split(), "-b", node.address)
 
     back = "takeover --back --dry-run --accept-harm"
-    assert run(back).returncode == 0
+    unchecked = run(back)
+    assert unchecked.returncode == 1 and "give --check" in unchecked.stdout, unchecked
+    assert run(f"{back} --check WAY={{back}}").returncode == 0
     run("topics --create --topic cards --config encryption.key=k").check_returncode()
     run("verifiable-producer --topic cards --max-messages 1").check_returncode()
     run("configs --alter --topic cards --add-config encryption.key=none").check_returncode()

@@ -16,7 +16,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
-from drills import crash_txn
+from support import crash_txn
 from support.node import Node
 
 

@@ -144,6 +144,23 @@ def test_a_shorter_retention_is_taken_back_with_all_that_it_has_deleted(alone: C
     assert "retention.bytes=-1" in run(nodes, "configs", "--describe", "--topic", topic.name, "--all")
 
 
+def test_taking_back_an_undo_of_a_retention_warns(nodes: Cluster) -> None:
+    topic = nodes.create([1, 2], settings={"segment.ms": 1500})
+    assert nodes.alter(2, topic.name, {"retention.ms": 60_000}) == 0
+    undo(nodes, act(nodes, topic.name, "to 60000"), "--execute")
+    assert "--force" in undo(nodes, act(nodes, topic.name, "from 60000"), "--execute", code=1)
+
+
+def test_deleted_records_return_after_their_topic_has_got_another_name(nodes: Cluster) -> None:
+    topic = nodes.create([1, 2], settings=SMALL).produce(0, 6)
+    topic.delete_records(4)
+    act(nodes, topic.name, "4 records deleted")
+    delete(topic)
+    undo(nodes, act(nodes, topic.name, "deleted, with"), "--as", "renamed", "--execute")
+    undo(nodes, act(nodes, "renamed", "4 records deleted"), "--execute")
+    assert Topic(nodes, "renamed-restored").read()[:4] == values(0, 4)
+
+
 def begin_restore(nodes: Cluster, topic: Topic, replicas: list[int]) -> Topic:
     """Creates the topic for the records that broker 2 has kept, as a command does that is then interrupted."""
     [folder] = nodes.directory.glob(f"2/*/{topic.name}-0*")

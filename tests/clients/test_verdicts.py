@@ -111,7 +111,7 @@ def test_a_missing_permission_makes_nothing_safe_and_is_no_outage(fragile: Maske
             "drain 3",
             f"roll --nodes 2 --restart >{restarted}",
             f"roll --nodes 3 --restart >{restarted}",
-            f"takeover --nodes 2 --back --stop >{restarted} --start true",
+            f"takeover --nodes 2 --back --check WAY={{back}} --stop >{restarted} --start true",
         )
         assert status.returncode == PERMISSIONS[permission], status.stdout
         report = json.loads(status.stdout)
@@ -143,7 +143,7 @@ def test_a_broker_that_does_not_answer_makes_nothing_safe_and_is_no_outage(tmp_p
             "undo --purge --topic gone --execute",
             "drain 2",
             f"roll --nodes 2 --timeout 1 --restart >{restarted}",
-            f"takeover --nodes 2 --back --timeout 1 --stop >{restarted} --start true",
+            f"takeover --nodes 2 --back --check WAY={{back}} --timeout 1 --stop >{restarted} --start true",
         )
         assert status.returncode in (DEGRADED, UNKNOWN) and "3" in status.stdout, status
         assert state_in_console(site) in ("degraded", "unknown")

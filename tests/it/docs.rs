@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-/// The pages at the top of the repository, and in `docs` with its folders.
+/// The pages at the top of the repository, in `docs` with its folders, and of `scripts` and `tests`.
 fn pages() -> Vec<String> {
-    let mut pages = Vec::new();
+    let mut pages = vec!["scripts/README.md".to_owned(), "tests/README.md".to_owned()];
     let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(Path::new(".").join(&folder)).expect("a folder can be read") {

@@ -53,7 +53,11 @@ fn committed(cluster: &Cluster, group: &str) -> Option<i64> {
 }
 
 fn stop_in_order(cluster: &Cluster) {
-    ask(cluster, async |it| mirrors::change(it, "t", Action::Stop).await).expect("a stop");
+    stop(cluster, Action::Stop);
+}
+
+fn stop(cluster: &Cluster, action: Action) {
+    ask(cluster, async |it| mirrors::change(it, "t", action).await).expect("a stop");
     until("the stop is finished", || {
         let all = ask(cluster, async |it| mirrors::stored(it, Some("t")).await);
         all.unwrap_or_default().pop().is_some_and(|it| it.mirror.phase == Phase::Stopped)
@@ -89,6 +93,15 @@ fn topics_settings_and_offsets_follow_a_link_there_and_back() {
     commit(&west, "ahead", 8);
     commit(&east, "ahead", 2);
     commit(&east, "g", 7);
+    ask(&west, async |it| mirrors::change(it, "t", Action::Stop).await).expect("a stop");
+    until("the stop waits for a choice", || {
+        let status = ask(&west, async |it| mirrors::copier_status(it, "other").await);
+        let problem =
+            status.expect("a status").parts.remove(&Part::Groups).and_then(|it| it.problem);
+        problem.is_some_and(|why| why.contains("'ahead': It is ahead in this cluster"))
+    });
+    let keep = [("mirror.groups.exclude".to_owned(), Some("ahead".to_owned()))].into();
+    ask(&west, async |it| mirrors::alter(it, "other", keep).await).expect("a change");
     stop_in_order(&west);
     assert_eq!((committed(&west, "g"), committed(&west, "ahead")), (Some(7), Some(8)));
 
@@ -96,9 +109,11 @@ fn topics_settings_and_offsets_follow_a_link_there_and_back() {
     // removes.
     produce(&east, "5");
     commit(&east, "g", 15);
+    commit(&east, "uncopied", 15);
     produce(&west, "20");
     commit(&west, "g", 12);
-    link(&east, &west, &[("mirror.sync.interval.ms", "3600000")]);
+    let rarely = ("mirror.sync.interval.ms", "3600000");
+    link(&east, &west, &[rarely, ("mirror.groups.exclude", "uncopied")]);
     let options = Start { truncate: true, ..Start::default() };
     until("the way back", || {
         ask(&east, async |it| mirrors::start(it, "other", "t", options).await).is_ok()
@@ -106,6 +121,77 @@ fn topics_settings_and_offsets_follow_a_link_there_and_back() {
     stop_in_order(&east);
     assert_eq!(committed(&east, "g"), Some(12));
     assert_eq!(committed(&east, "far"), Some(10));
+    assert_eq!(committed(&east, "uncopied"), Some(10));
+}
+
+#[test]
+fn a_failover_takes_back_a_trial_although_the_source_is_gone() {
+    let small = ["offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1"];
+    let mut east = Cluster::combined(1, &small);
+    let mut west = Cluster::combined(1, &small);
+    east.create("t", 1, 1);
+    produce(&east, "10");
+    commit(&east, "tried", 2);
+    link(&west, &east, &[("mirror.sync.interval.ms", "100"), ("mirror.topics.include", "t")]);
+    until("the offset arrives", || committed(&west, "tried") == Some(2));
+    commit(&west, "tried", 8);
+    commit(&west, "only-here", 8);
+    // The third of these offsets arrives after a whole round has seen the trial.
+    for offset in [1, 2, 10] {
+        commit(&east, "clock", offset);
+        until("a round has run", || committed(&west, "clock") == Some(offset));
+    }
+    assert_eq!(committed(&west, "tried"), Some(8));
+
+    east.stop(1);
+    west.stop(1);
+    west.start(1);
+    assert_eq!(committed(&west, "tried"), Some(8));
+    stop(&west, Action::StopNow);
+    assert_eq!([committed(&west, "tried"), committed(&west, "only-here")], [Some(2), Some(8)]);
+}
+
+#[test]
+fn an_offset_does_not_arrive_before_the_output_that_was_made_from_its_records() {
+    let small = ["offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1"];
+    let east = Cluster::combined(1, &small);
+    let west = Cluster::combined(1, &small);
+    east.create("t", 1, 1);
+    east.create("out", 1, 1);
+    produce(&east, "10");
+    commit(&east, "g", 2);
+    link(&west, &east, &[("mirror.sync.interval.ms", "100"), ("mirror.topics.include", "t,out")]);
+    until("the offset arrives", || committed(&west, "g") == Some(2));
+
+    let change = |action| ask(&west, async |it| mirrors::change(it, "out", action).await).is_ok();
+    let process_unmirrored = |group: &str, offset: i64| {
+        until("the output's mirror pauses", || change(Action::Pause));
+        until("the broker knows of the pause", || {
+            let all = ask(&west, async |it| mirrors::stored(it, Some("out")).await);
+            all.expect("a state").iter().any(|it| it.mirror.phase == Phase::Paused)
+        });
+        // A fetch that is under way may still bring the first of these records.
+        for _ in 0..2 {
+            east.tool("console-producer", &["--topic", "out"], "made\n");
+        }
+        commit(&east, group, offset);
+        until("the sync says why the offset waits", || {
+            let status = ask(&west, async |it| mirrors::copier_status(it, "other").await);
+            let groups = status.expect("a status").parts.remove(&Part::Groups);
+            let problem = groups.and_then(|it| it.problem).unwrap_or_default();
+            problem.contains(&format!("'{group}'")) && problem.contains("out is paused")
+        });
+    };
+    process_unmirrored("g", 5);
+    assert_eq!(committed(&west, "g"), Some(2));
+    assert!(change(Action::Resume));
+    until("the offset follows the output", || committed(&west, "g") == Some(5));
+
+    // The last round of a failover still reaches the source, and must not take these offsets either.
+    process_unmirrored("new", 7);
+    commit(&east, "g", 9);
+    stop(&west, Action::StopNow);
+    assert_eq!([committed(&west, "g"), committed(&west, "new")], [Some(5), Some(0)]);
 }
 
 fn configure(cluster: &Cluster, of: &[&str], change: &str) {

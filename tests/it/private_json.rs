@@ -15,11 +15,15 @@ use vltava_protocol::wire::stored::metadata::{MetadataRecord, TopicRecord};
 use vltava_testing::json::{check_json, json_samples};
 
 /// The types that are private to another crate, which checks them itself.
-const ELSEWHERE: [&str; 8] = [
+const ELSEWHERE: [&str; 12] = [
     "capture-hidden",
+    "capture-history",
+    "capture-notes",
     "capture-position",
     "capture-table",
+    "capture-topic",
     "iceberg-expired",
+    "iceberg-outdated",
     "iceberg-progress",
     "iceberg-shown",
     "iceberg-truncation",

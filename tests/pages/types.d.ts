@@ -5,27 +5,41 @@ type Long = number | bigint;
 type Maybe<T> = T | null | undefined;
 type Texts = Record<string, string>;
 type Action = () => unknown;
-/** Reports a change with this text, and shows its result. */
-type Changed = (text: string) => void;
+
+// Loading and changing
+
+/** `lacks` has a sentence for each thing that is missing in an answer. */
+type Answer<Name extends keyof Answers> = Answers[Name] & { lacks?: string[] };
+interface CallOptions { signal?: AbortSignal; limitMs?: number; headers?: Texts }
+/** Makes a call for a feed. */
+type Read = <Name extends keyof Answers>(name: Name, body?: object) => Promise<Answer<Name>>;
+/**
+ * The latest answer of a further call, or undefined until it has come. `what` names its content in notices. With null,
+ * the call is made in the background, seldom, and without notices.
+ */
+type Also = <Name extends keyof Answers>(what: string | null, name: Name, body?: object) =>
+  (Answer<Name> & { receivedAt: number }) | undefined;
+interface FeedOptions { pauseMs?: number; pauseMaxMs?: number; isInBackground?: boolean }
+/** Sends a change that the user has confirmed. */
+type Change = <Name extends keyof Changes>(name: Name, body: object) => Promise<Changes[Name]>;
 
 // Parts of pages
 
 type Child = Node | string | Long | false | null | undefined | Child[];
 type Attributes = Record<string, Child | true | ((event: never) => unknown)>;
-type Later = HTMLDivElement & { again(): Promise<void>; refresh(): unknown; ready: Promise<void> };
 type Point = [time: number, value: number | null];
 type KnownPoint = [time: number, value: number];
 type Control = HTMLInputElement | HTMLSelectElement;
-type Table<Row> = HTMLDivElement & { update(rows: Row[]): void };
 interface ChartLine { name?: string; points: Point[] }
 interface Chart {
-  title: string; lines: ChartLine[]; room: number;
+  title: string; lines: ChartLine[];
   unit?: string; format?: (value: number) => string; unitStep?: number; firstColour?: number;
 }
 interface Column<Row> { title: string; value?: (row: Row) => unknown; show?: (row: Row) => Child; number?: boolean }
 interface TableState { find: string; sort: number; down: boolean; page: number }
 interface TableOptions<Row> {
   label: string; columns: Column<Row>[]; rows: Row[];
+  key?: (row: Row) => unknown; onPage?: (rows: Row[]) => unknown;
   sort?: number; down?: boolean; tools?: Child[]; empty?: string; perPage?: number;
 }
 interface Field {
@@ -33,8 +47,12 @@ interface Field {
   required?: boolean; placeholder?: string; hint?: string | null; rows?: number; min?: number; step?: number;
   sample?: (values: Texts) => Promise<string>;
 }
-interface Question {
-  title: string; text?: string; fields?: Field[]; submit: string; danger?: boolean; run: (values: Texts) => unknown;
+interface Question<Plan, Result> {
+  title: string; text?: string; fields?: Field[]; submit: string; danger?: boolean;
+  preview?: (values: Texts) => Plan | Promise<Plan>;
+  run: (values: Texts, change: Change, plan: Plan) => Result | Promise<Result>;
+  /** The note after the change. */
+  done?: string | ((result: Result) => string);
 }
 
 // Answers of the console
@@ -43,13 +61,13 @@ interface Session {
   login: boolean; passwords: boolean; tokens: boolean; signOn: string | null;
   user: string | null; groups: string[] | null; token: string | null; version: string; cluster: string | null;
 }
-interface ClusterEvent { time: Long; kind: string; text: string }
+interface ClusterEvent { id: string; time: Long; kind: string; text: string }
 interface Why { causes: { cause: string; evidence: string[]; next: string[] }[]; history: string[] }
 interface Actor {
   name: string; state: string; uptime_ms: number | null; detail: string | null; restarts: number; children: Actor[];
 }
 
-interface Broker { id: number; host: string; port: number; rack: string | null; fenced: boolean }
+interface Broker { id: number; host: string; port: number; rack: string | null; fenced: boolean; silent: boolean }
 interface Voter { replicaId: number; logEndOffset: number; lastFetchTimestamp: number }
 /** With an `error` it has only the `message`. */
 interface Quorum {
@@ -60,7 +78,7 @@ interface Cluster { id: string; node: number; brokers: Broker[]; quorum: Quorum 
 interface LogDir {
   path: string; error: string | null; cordoned: boolean; partitions: number; bytes: Long; usable: Long; total: Long;
 }
-interface BrokerDisks { id: number; error?: string; dirs?: LogDir[] }
+interface BrokerDisks { id: number; dirs: LogDir[] }
 interface Decision { kind: string; reason: string; detail: string }
 interface Trouble { node: number; code: string; severity: string; why: string; group: string | null }
 interface Health {
@@ -68,7 +86,7 @@ interface Health {
   brokers: { id: number; serves: boolean }[];
   quorum: { voters: { id: number; silent: boolean }[] } | null; lacksController: boolean;
   troubles: Trouble[]; unknown: string[];
-  findings: { topic: string; state: string }[];
+  findings: { topic: string; state: string; why: string }[];
 }
 interface LoadPoint { age: number; bytesIn: number | null; bytesOut: number | null; disks: Record<string, number> }
 interface Reassignment {
@@ -106,13 +124,14 @@ interface Message {
   decoded?: Record<PieceName, { data: unknown } | null>;
 }
 /** The list that has a record. `sent` takes a dialog that may add one. */
-interface RecordList { topic: string; as: string; sent(sending: Promise<boolean>): void }
+interface RecordList { topic: string; as: string; opened: Set<string>; sent(sending: Promise<boolean>): Promise<void> }
 interface Edges { before?: Record<string, Long>; after?: Record<string, Long> }
 
 interface LetterOrder { queue: string; filter: object; mode: "preview" | "send" }
 interface LetterSpan { next: Long; end: Long }
 interface LetterSample {
   origin: string; timestamp: Long; group: string; reason: string; key: string | null; value: string | null; outcome: string;
+  decoded?: Partial<Record<PieceName, Pick<Piece, "schema">>> | null;
 }
 interface LetterReport {
   outcomes: Record<string, number>; topics: Record<string, number>; withoutHeaders: number; foreign: number;
@@ -126,7 +145,6 @@ interface SchemaOwner { subject: string; version: number }
 interface OfferedSchema extends SchemaOwner { id?: number; type?: string; error?: string }
 interface MaskedVersion extends SchemaOwner { id: number; part: string; tag: string; fields: string[]; ambiguous: string[]; emptied: string[] }
 interface SchemaReference extends SchemaOwner { name: string }
-interface SchemaDraft { subject: string; type?: string; schema: string; references: SchemaReference[] }
 
 interface Group { group: string; state: string; type: string; coordinator: number }
 interface Member { id: string; client: string; host: string; partitions: Record<string, number[]> }
@@ -134,13 +152,15 @@ interface GroupOffset {
   topic: string; partition: number; committed: Long | null; end: Long | null; lag: Long | null; deleted: Long | null;
   member: string | null;
 }
-interface ResetPlan { offsets: { topic: string; partition: number; old: Long | null; new: Long }[] }
+interface ResetPlan { plan: string; skipped: Long; offsets: { topic: string; partition: number; old: Long | null; new: Long }[] }
 
 interface Acl {
   permission: string; principal: string; host: string; operation: string;
   resourceType: string; patternType: string; name: string;
   /** The role that the ACL gives or withholds. */
   role: string | null;
+  /** Why it can never match. */
+  void: string | null;
 }
 interface Preset { name: string; isForAll: boolean; grants: { resourceType: string; operations: string[] }[] }
 type PrincipalKind = "Role" | "Group";
@@ -175,35 +195,29 @@ interface Answers {
   "sign-on": { url: string; attempt: string };
   "login": Session;
   "logout": { provider?: string | null };
+  "pulse": { troubles: string[] };
   "cluster": Cluster;
   "health": Health;
   "disks": { brokers: BrokerDisks[]; topics: Record<string, Long> };
   "load": { points: LoadPoint[] };
   "reassignments": { reassignments: Reassignment[]; count: number };
-  "tenants": { brokers: Record<string, Tenant[]>; missing: Texts };
+  "tenants": { brokers: Record<string, Tenant[]> };
   "quotas": { quotas: Quota[] };
-  "quota-alter": unknown;
   "dead-letter-queues": { queues: string[]; prefix: string };
   "dead-letter-spans": { spans: LetterSpan[] };
-  "dead-letter-step": { report: LetterReport; span: LetterSpan; failure: string | null };
-  "healer": { lines?: Decision[]; message?: string };
+  "dead-letter-step": { report: LetterReport; ready: Record<string, string[]>; span: LetterSpan; failure: string | null };
+  "healer": { lines: Decision[] };
   "actors": { node: number; tree: Actor };
   "topics": { topics: Topic[] };
-  "topic-details": Record<string, { records: Long | null; settings: Record<string, string> | null }>;
-  "group-details": Record<string, { members: number | null }>;
+  "topic-details": { rows: Record<string, { records: Long | null; settings: Texts | null }> };
+  "group-details": { rows: Record<string, { members: number | null }> };
   "undo-window": { windowMs: Long | null };
   "message-sample": { text: string };
-  "topic": { id: string; partitions: Partition[] };
-  "topic-create": unknown;
-  "topic-delete": unknown;
-  "topic-extend": unknown;
-  "topic-empty": unknown;
+  "topic": { name: string; id: string; partitions: Partition[] };
+  "amounts": { values: Texts };
   "configs": { configs: Config[] };
-  "configs-alter": unknown;
-  "messages": Edges & { records: Message[]; over: boolean; skipped?: string | null };
+  "messages": Edges & { records: Message[]; unfinished: number[]; over: boolean; skipped?: string | null };
   "message": Message;
-  "message-send": { partition: number; offset: Long };
-  "message-send-again": Answers["message-send"];
   "message-schemas": Record<PieceName, OfferedSchema[]>;
   "schemas": SchemaSettings & { subjects: Subject[] | null };
   "subject": SchemaSettings & { versions: SchemaVersion[] };
@@ -213,39 +227,54 @@ interface Answers {
   masks: { tags: string[] | null; versions: MaskedVersion[]; problems: string[] };
   "schema-owners": { versions: SchemaOwner[] };
   "schema-check": { compatible: boolean; reasons: string[]; lines: string[] | null };
-  "schema-register": { id: number; version: number | null };
-  "schema-delete": unknown;
-  "schema-configure": unknown;
   "groups": { groups: Group[] };
-  "group": { state: string; coordinator: number; assignor: string | null; members: Member[]; offsets: GroupOffset[] };
+  "group": Group & { assignor: string | null; members: Member[]; offsets: GroupOffset[] };
   "group-why": Why;
   "events": { events: ClusterEvent[]; gaps: string[] };
   "group-reset": ResetPlan;
-  "group-delete": unknown;
   "counters": Counters;
   "history": { points: [age: number, value: Long | null][] };
   "acls": { acls: Acl[] | null; policy?: boolean; hasGroups: boolean; presets: Preset[] };
-  "acl-create": unknown;
-  "acl-delete": unknown;
-  "acl-preset": unknown;
   "permissions": {
     principal: string; groups: string[]; hasUnknownGroups: boolean; refusal: string | null;
     roles: { role: string; through: string }[]; hosts: string[]; isSuperUser: boolean; allowsEveryone: boolean;
     resources: ResourceVerdicts[]; isCut: boolean;
   };
   "users": { users: { user: string; mechanisms: string[] }[] };
-  "user-set": unknown;
-  "user-delete": unknown;
-  "tables": IcebergTable[];
-  "captures": Capture[];
-  "clients": { clients: Client[]; since: Long; unknownBrokers: Record<string, string> };
+  "tables": { tables: IcebergTable[] };
+  "captures": { captures: Capture[] };
+  "clients": { clients: Client[]; since: Long };
   "transactions": { open: Transaction[]; unchecked: number };
-  "transaction-abort": unknown;
-  "transaction-end": unknown;
   "acts": { acts: Act[]; notes: string[]; windowMs: number };
   "act-undo": { plan: UndoPlan; done: boolean };
   "mirrors": { mirrors: Mirror[]; notes: string[] };
+}
+
+/** The answers of the calls that change something. Only a `Change` can send them. */
+interface Changes {
+  "quota-alter": unknown;
+  "topic-create": unknown;
+  "topic-delete": unknown;
+  "topic-extend": unknown;
+  "topic-empty": unknown;
+  "configs-alter": unknown;
+  "message-send": { partition: number; offset: Long };
+  "message-send-again": Changes["message-send"];
+  "schema-register": { id: number; version: number | null };
+  "schema-delete": unknown;
+  "schema-configure": unknown;
+  "group-delete": unknown;
+  "acl-create": unknown;
+  "acl-delete": unknown;
+  "acl-preset": unknown;
+  "user-set": unknown;
+  "user-delete": unknown;
+  "transaction-abort": unknown;
+  "transaction-end": unknown;
   "mirror-change": unknown;
+  "group-commit": unknown;
+  "dead-letter-step": Answers["dead-letter-step"];
+  "act-undo": Answers["act-undo"];
 }
 
 interface Act {

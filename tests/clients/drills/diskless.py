@@ -1,14 +1,9 @@
-"""Diskless topics on three nodes, with a store on this machine. `scripts/diskless` runs it.
-
-drill: a transactional job copies one diskless topic into another while each node is killed in turn.
-measure: requests to the store, money and latency under a steady load.
-"""
+"""Measures requests to the store, money and latency of diskless topics on three nodes, under a steady load."""
 
 import argparse
 import os
 import struct
 import tempfile
-import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Self
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
 from support.node import VLTAVA, until
 from support.nodes import Nodes, combined
@@ -65,107 +60,6 @@ class Trio(Nodes, Brokers):
     def close(self) -> None:
         for server in self.servers.values():
             server.end()
-
-
-def feed(nodes: Trio, source: Topic, stop: threading.Event) -> int:
-    """Writes numbers to the partitions in turn, and gives their count."""
-    producer, count = Producer(nodes.client({"enable.idempotence": True, "linger.ms": 50})), 0
-    errors: list[KafkaError | None] = []
-    while not stop.wait(0.005):
-        producer.produce(source.name, b"%d" % count, partition=count % 3, on_delivery=lambda e, _: errors.append(e))
-        producer.poll(0)
-        count += 1
-    assert producer.flush(30) == 0 and not any(errors), [error for error in errors if error][:3]
-    return count
-
-
-def copy(nodes: Trio, source: Topic, sink: Topic, stop: threading.Event) -> Counter[str]:
-    """The job. After any error it begins again at its committed offsets. It aborts each seventh transaction."""
-    counts = Counter[str]()
-    while not stop.is_set():
-        producer = Producer(nodes.client({"transactional.id": "job", "transaction.timeout.ms": 20_000}))
-        reading = {"group.id": "job", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
-        with closing(Consumer(nodes.client(reading))) as consumer:
-            try:
-                producer.init_transactions(15)
-                consumer.assign([TopicPartition(source.name, partition) for partition in range(3)])
-                while not stop.is_set() and transact(consumer, producer, sink, counts):
-                    pass
-            except KafkaException:
-                counts["failed"] += 1
-    return counts
-
-
-def send_offsets(producer: Any, offsets: list[TopicPartition], group: Any) -> None:
-    """After the death of a broker, librdkafka may wait for ever in this call, in spite of its time limit."""
-    outcome: list[KafkaException | None] = []
-
-    def send() -> None:
-        try:
-            outcome.append(producer.send_offsets_to_transaction(offsets, group, 10))
-        except KafkaException as error:
-            outcome.append(error)
-
-    sending = threading.Thread(target=send, daemon=True)
-    sending.start()
-    sending.join(12)
-    if error := outcome[0] if outcome else KafkaException(KafkaError(KafkaError._TIMED_OUT)):
-        raise error
-
-
-def transact(consumer: Any, producer: Any, sink: Topic, counts: Counter[str]) -> bool:
-    """Copies some records. False if the transaction was aborted."""
-    messages = [message for message in consumer.consume(2_000, 0.2) if not message.error()]
-    if not messages:
-        return True
-    producer.begin_transaction()
-    for message in messages:
-        producer.produce(sink.name, message.value(), partition=message.partition())
-    ends = {message.partition(): message.offset() + 1 for message in messages}
-    offsets = [TopicPartition(messages[0].topic(), partition, end) for partition, end in ends.items()]
-    send_offsets(producer, offsets, consumer.consumer_group_metadata())
-    if counts.total() % 7 == 6:
-        producer.flush(15)
-        producer.abort_transaction(15)
-        counts["aborted"] += 1
-        return False
-    producer.commit_transaction(15)
-    counts["committed"] += 1
-    return True
-
-
-def drill(nodes: Trio, store: StoreServer) -> None:
-    source = nodes.create(*REPLICAS, settings=DISKLESS)
-    tiered = {"remote.storage.enable": "true", "segment.ms": 3000, "local.retention.ms": 3000}
-    sink = nodes.create(*REPLICAS, settings=DISKLESS | tiered)
-    fed, copied = threading.Event(), threading.Event()
-
-    def read(topic: Topic) -> list[list[int]]:
-        return [[int(value) for value in topic.at(partition).read()] for partition in range(3)]
-
-    with ThreadPoolExecutor() as pool:
-        try:
-            feeding, job = pool.submit(feed, nodes, source, fed), pool.submit(copy, nodes, source, sink, copied)
-            until("the job runs", lambda: all(read(sink)))
-            for node, server in nodes.servers.items():
-                server.kill()
-                print(f"node {node} is killed", flush=True)
-                time.sleep(5)
-                server.start()
-                nodes.until_whole(node)
-                time.sleep(3)
-            fed.set()
-            count = feeding.result()
-            wanted = [list(range(partition, count, 3)) for partition in range(3)]
-            until("the job is done", lambda: job.done() or sum(map(len, read(sink))) >= count, 40)
-        finally:
-            fed.set()
-            copied.set()
-    assert read(source) == wanted, "the source has lost, repeated or reordered records"
-    assert read(sink) == wanted, "the sink has lost, repeated or reordered records"
-    written = {key for method, key in store.requests if method == "PUT" and is_shared(key)}
-    print(f"{count} records are there exactly once and in order. Transactions: {dict(job.result())}")
-    print(f"{len(written)} shared objects were written, {sum(map(is_shared, list(store.objects)))} are left")
 
 
 def is_shared(key: str) -> bool:
@@ -230,20 +124,15 @@ def measure(nodes: Trio, store: StoreServer, seconds: float, rate: float) -> Non
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("mode", choices=["drill", "measure"])
     parser.add_argument("--seconds", type=float, default=20, help="of each measurement")
     parser.add_argument("--latency-ms", type=float, default=100, help="of each request to the store")
     parser.add_argument("--megabytes-per-second", type=float, default=10, help="of all brokers together")
     args = parser.parse_args()
     with new_store() as store, tempfile.TemporaryDirectory() as directory:
         store.faults(delay=args.latency_ms / 1000)
-        sweeping = {"diskless.sweep.interval.ms": 1000} if args.mode == "drill" else {}
-        with closing(Trio(Path(directory), store.properties() | sweeping)) as nodes:
+        with closing(Trio(Path(directory), store.properties())) as nodes:
             nodes.start()
-            if args.mode == "drill":
-                drill(nodes, store)
-            else:
-                measure(nodes, store, args.seconds, args.megabytes_per_second * 1e6)
+            measure(nodes, store, args.seconds, args.megabytes_per_second * 1e6)
 
 
 if __name__ == "__main__":

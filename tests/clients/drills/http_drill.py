@@ -36,7 +36,7 @@ JSON = "application/json"
 CALLS = """cluster disks troubles health healer actors topics topic topic-create topic-delete topic-extend configs
     configs-alter messages message message-send schemas subject schema schema-owners schema-check groups group
     group-reset group-delete counters acls acl-create acl-delete acl-preset permissions users user-set user-delete
-    transactions transaction-abort acts act-undo mirrors mirror-change session login"""
+    transactions transaction-abort acts act-undo mirrors mirror-change session login pulse amounts group-commit"""
 OF_REGISTRY = """POST/subjects/own.new POST/subjects/own.new/versions POST/compatibility/subjects/own.new/versions
     POST/subjects/denied/versions PUT/config/own.new PUT/mode/own.new PUT/config PUT/copies"""
 OF_VERSION_3 = """POST/topics PATCH/topics/own.plain POST/topics/own.plain/configs:alter PUT/topics/own.plain/configs/a

@@ -12,9 +12,9 @@ from typing import Any, Self
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from drills.crash import Load
-from drills.crash_txn import client
 from support import apache_kafka
+from support.crash import Load
+from support.crash_txn import client
 from support.mixed_cluster import Relay
 from support.node import VLTAVA, binary, free_ports, until, write_properties
 from support.nodes import BOTH, Nodes

@@ -6,10 +6,10 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from drills.crash import Load
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of
 from support import apache_kafka
+from support.crash import Load
+from support.crash_txn import client
 from support.node import Process, binary, write_properties
 
 PARTITIONS, RECORD_BYTES = 3, 1000

@@ -9,12 +9,12 @@ from typing import Any, NamedTuple, Self
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from drills.crash_txn import client
 from drills.ecosystem.connect import MAIN, RELEASE, add_connector
 from drills.mirror_cluster import TIMEOUT, Stage
 from drills.mirror_switch import CONSUMERS, PATIENCE, PRODUCERS, Clients, Site
 from drills.platforms import encoded
 from support import apache_kafka
+from support.crash_txn import client
 from support.masked_site import SECRET
 from support.mixed_cluster import PASSWORD, jaas
 from support.node import VLTAVA, Process, free_ports, write_properties

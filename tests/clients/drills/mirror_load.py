@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
-from drills.crash import Load
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT
 from drills.takeover_load import read_all
+from support.crash import Load
+from support.crash_txn import client
 
 TOPIC, PARTITIONS = "orders", 3
 # One group of each protocol, under the protocol's name.

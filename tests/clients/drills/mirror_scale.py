@@ -6,8 +6,8 @@ from typing import Any
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from drills.crash_txn import client
 from drills.mirror_cluster import TIMEOUT, Link, Region, Stage, output_of
+from support.crash_txn import client
 
 TOPICS_PER_REQUEST = 200
 # The failover of so many topics must not take longer.

@@ -12,9 +12,9 @@ from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
-from drills.crash_txn import client
 from drills.mirror_cluster import Region, Stage, output_of, run
 from support import TOP, apache_kafka
+from support.crash_txn import client
 from support.mixed_cluster import PASSWORD, jaas
 from support.node import binary, free_ports, write_properties
 from support.nodes import combined

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from drills import crash_txn
 from drills import takeover_load as load
+from support import crash_txn
 from support.messages import Connection
 from support.node import free_ports, until
 from support.recipes import Site, recipes

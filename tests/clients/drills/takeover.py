@@ -18,9 +18,8 @@ from pathlib import Path
 from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from drills import crash_txn
 from drills import takeover_load as load
-from support import apache_kafka
+from support import apache_kafka, crash_txn
 from support.mixed_cluster import PROTOCOLS, TIMEOUT, MixedCluster, Shape, lose_power
 from support.node import KAFKA, VLTAVA, until
 from support.nodes import Member
@@ -150,6 +149,8 @@ class Drill:
         commands = ["--stop", self.cluster.shell("stop {service}"), "--start", self.cluster.shell("start {service}")]
         controllers = ["--controller-config", f"{self.cluster.directory}/controller.properties"]
         back = ["--back"] if program == KAFKA else []
+        # A command that always succeeds stands in for the check, unless the caller has one.
+        commands += [] if "--check" in more else ["--check", "true {back}"]
         return ["takeover", *commands, *controllers, "--timeout", str(TIMEOUT), "--json", *back, *more]
 
     def replace(self, program: str, *nodes: int, more: tuple[str, ...] = ()) -> list[int]:

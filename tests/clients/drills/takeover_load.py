@@ -11,9 +11,9 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
 
-from drills import crash_txn
-from drills.crash import Load
-from drills.crash_txn import TIMEOUT, client
+from support import crash_txn
+from support.crash import Load
+from support.crash_txn import TIMEOUT, client
 from support.messages import Connection, Fields
 from support.node import until
 
@@ -74,7 +74,7 @@ class Writer(Part):
         # With short pauses between its attempts, the producer measures the cluster and not itself.
         eager = {"retry.backoff.ms": 10, "retry.backoff.max.ms": 50, "linger.ms": 0}
         # With several requests under way, librdkafka may send a new leader a later batch first. After the refusal it
-        # writes the earlier one again in a new epoch, also between nodes of Kafka.
+        # writes the earlier one again in a new epoch, if that leader is a node of Kafka.
         producer = Producer(client(self.address, **eager, **{"enable.idempotence": True, "max.in.flight": 1}))
         while self.going:
             value, end = b"%d" % self.sent + self.padding, time.monotonic() + self.pause

@@ -25,7 +25,6 @@ import org.apache.kafka.common.serialization.StringSerializer;
 public final class LifeClients {
     private static final int KEYS = 20;
     private static final int ROUND = 10;
-    private static final int PAUSE_MS = 80;
     private static final Properties COMMON = new Properties();
     private static final Set<String> PAUSED = ConcurrentHashMap.newKeySet();
 
@@ -38,7 +37,9 @@ public final class LifeClients {
     private static Properties settings(String... more) {
         var all = new Properties();
         all.putAll(COMMON);
-        all.put("metadata.max.age.ms", "5000");
+        all.put("metadata.max.age.ms", "10000");
+        all.put("request.timeout.ms", "10000");
+        all.put("socket.connection.setup.timeout.max.ms", "10000");
         for (int at = 0; at < more.length; at += 2) {
             all.put(more[at], more[at + 1]);
         }
@@ -70,9 +71,11 @@ public final class LifeClients {
     private static final class Writer {
         private final String topic;
         private final ConsumerGroupMetadata group;
+        private final int pauseMs;
         private int next;
 
-        Writer(String topic, boolean isTransactional) {
+        Writer(String topic, boolean isTransactional, int pauseMs) {
+            this.pauseMs = pauseMs;
             this.topic = topic;
             var bytes = new ByteArrayDeserializer();
             try (var consumer = new KafkaConsumer<>(settings("group.id", topic + "-progress"), bytes, bytes)) {
@@ -93,7 +96,7 @@ public final class LifeClients {
                         say("paused", topic, "");
                     }
                     while (PAUSED.contains(topic)) {
-                        Thread.sleep(PAUSE_MS);
+                        Thread.sleep(pauseMs);
                     }
                     next += ROUND;
                     if (group == null) {
@@ -118,7 +121,7 @@ public final class LifeClients {
                         say("acknowledged", topic, stored.partition() + " " + stored.offset() + " " + text);
                     }
                 });
-                Thread.sleep(PAUSE_MS);
+                Thread.sleep(pauseMs);
             }
         }
 
@@ -162,7 +165,7 @@ public final class LifeClients {
             return;
         }
         var settings = settings("group.id", topic, "group.protocol", protocol, "auto.offset.reset", "earliest",
-                "isolation.level", "read_committed", "auto.commit.interval.ms", "500");
+                "isolation.level", "read_committed", "auto.commit.interval.ms", "2000");
         try (var consumer = new KafkaConsumer<>(settings, bytes, bytes)) {
             consumer.subscribe(List.of(topic));
             poll(topic, consumer::poll);
@@ -179,7 +182,8 @@ public final class LifeClients {
             switch (words[0]) {
                 case "pause" -> PAUSED.add(topic);
                 case "resume" -> PAUSED.remove(topic);
-                case "write" -> repeat(topic, new Writer(topic, words[2].equals("True"))::write);
+                case "write" ->
+                        repeat(topic, new Writer(topic, words[2].equals("True"), Integer.parseInt(words[3]))::write);
                 default -> repeat(topic, () -> read(topic, words[2]));
             }
         });

@@ -1,13 +1,17 @@
 """A node with users, ACLs, a console and a registry, under a cap of memory."""
 
 import base64
+import hashlib
+import hmac
 import json
 import re
 import resource
 import time
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Self
 
+from support.messages import Connection
 from support.node import Server, free_ports, until
 from support.web import Answer, Web
 
@@ -108,3 +112,26 @@ class AccessNode(Server):
     def peak_mib(self) -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(re.findall(r"VmHWM:\s+(\d+)", status)[0]) >> 10
+
+
+def by_scram(node: AccessNode, user: str, password: str, extension: str = "") -> Connection:
+    """A connection that has logged in. It raises PermissionError if the login is refused."""
+    connection = Connection(node.port)
+    connection.ask("SaslHandshake", 1, {"mechanism": "SCRAM-SHA-256"})
+    first = f"n={user},r=nonce{extension}"
+    challenge = connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"n,,{first}".encode()})["auth_bytes"].decode()
+    nonce, salt, rounds = (part[2:] for part in challenge.split(","))
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(salt), int(rounds))
+    key, last = hmac.digest(salted, b"Client Key", "sha256"), f"c=biws,r={nonce}"
+    signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{last}".encode(), "sha256")
+    proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True))).decode()
+    if connection.ask("SaslAuthenticate", 2, {"auth_bytes": f"{last},p={proof}".encode()})["error_code"]:
+        connection.close()
+        raise PermissionError(user)
+    return connection
+
+
+def logs_in(node: AccessNode, *login: str) -> bool:
+    with suppress(PermissionError), closing(by_scram(node, *login)):
+        return True
+    return False

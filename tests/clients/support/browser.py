@@ -3,7 +3,7 @@
 import os
 import shutil
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Self
 
 import pytest
 from selenium.common.exceptions import ElementNotInteractableException, StaleElementReferenceException
@@ -28,6 +28,12 @@ SIDEWAYS_SCROLLERS = """
     return [document.documentElement, ...document.querySelectorAll('.scroll')]
         .filter((box) => box.scrollWidth > box.clientWidth + 1)
         .map((box) => box.firstElementChild.ariaLabel ?? box.tagName)"""
+IS_SETTLED = "return document.querySelector('h1') !== null && !document.querySelector('[aria-busy]')"
+GO = """
+    const [hash, done] = arguments;
+    if (location.hash === hash) return done();
+    window.addEventListener('hashchange', () => done(), { once: true });
+    location.hash = hash"""
 
 
 class Element:
@@ -51,7 +57,7 @@ class Element:
 
 
 class Browser:
-    """A browser that reaches nothing but this machine."""
+    """A browser that reaches nothing but this machine. Like people's browsers, it keeps pages for its button Back."""
 
     def __init__(self) -> None:
         # Selenium would look for other drivers, and count its uses.
@@ -73,14 +79,18 @@ class Browser:
             "window-size=1280,900",
             # The tests load hundreds of pages, and a new process for each would nearly double their time.
             "disable-site-isolation-trials",
-            "disable-features=BackForwardCache,SpareRendererForSitePerProcess,RenderDocument,"
-            "ProactivelySwapBrowsingInstance",
-            "renderer-process-limit=1",
+            "disable-features=SpareRendererForSitePerProcess",
         ):
             options.add_argument(f"--{switch}")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = Chrome(options=options, service=Service(DRIVER))
         self.url = ""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.driver.quit()
 
     def open(self, path: str, seconds: float = 60) -> None:
         """Shows a page, and waits for its data."""
@@ -88,15 +98,31 @@ class Browser:
         self.driver.get(f"{self.url}/#/{path}")
         self.settled(seconds)
 
+    def go(self, path: str) -> None:
+        """Goes to a page as a link does, without loading the console anew. It does not wait for the page's data."""
+        self.driver.execute_async_script(GO, f"#/{path}")
+
+    def is_settled(self) -> bool:
+        return bool(self.driver.execute_script(IS_SETTLED))
+
     def settled(self, seconds: float = 60) -> None:
-        is_busy = "return !document.querySelector('h1') || document.querySelector('[aria-busy]') !== null"
-        until(f"{self.driver.current_url} is there", lambda: not self.driver.execute_script(is_busy), seconds)
+        until(f"{self.driver.current_url} is there", self.is_settled, seconds)
+
+    def log_in(self, user: str, password: str) -> None:
+        for name, text in (("user", user), ("password", password)):
+            self.find(f"[name={name}]").clear()
+            self.find(f"[name={name}]").send_keys(text)
+        self.button("Log in").click()
 
     def text(self, selector: str = "main") -> str:
         return str(self.driver.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
 
     def shows(self, text: str, selector: str = "main") -> None:
-        until(f"the page shows {text!r}", lambda: text in self.text(selector))
+        try:
+            until(f"the page shows {text!r}", lambda: text in self.text(selector))
+        except AssertionError as failure:
+            failure.add_note(f"It shows: {self.text('body')[:3000]}")
+            raise
 
     def find(self, selector: str, by: str = By.CSS_SELECTOR) -> Any:
         return Element(lambda: self.driver.find_element(by, selector))
@@ -117,6 +143,20 @@ class Browser:
             else:
                 field.clear()
                 field.send_keys(text)
+
+    def submit(self, button: str, **fields: str) -> None:
+        """Fills in the open dialog, clicks its button, and waits until the change is made."""
+        self.fill(**fields)
+        self.button(button, "dialog").click()
+        until("the dialog is closed, or says why not", lambda: not self.text("dialog") or self.text("dialog .fault"))
+        assert not self.text("dialog"), self.text("dialog")
+
+    def preview(self, button: str, **fields: str) -> str:
+        """Fills in the open dialog and clicks its button. Returns what it says before it asks for a second click."""
+        self.fill(**fields)
+        self.button(button, "dialog").click()
+        self.shows("Press the button again to confirm", "dialog")
+        return self.text("dialog [role=status]")
 
     def press(self, *keys: str) -> None:
         for key in keys:

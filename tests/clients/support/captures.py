@@ -2,6 +2,7 @@
 
 import io
 import json
+import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -13,7 +14,7 @@ from confluent_kafka.admin import AdminClient
 
 from support.access import PLAIN, AccessNode
 from support.dev_lake import Dev
-from support.node import until
+from support.node import binary, until
 from support.postgres import Postgres
 from support.web import Web, tool
 
@@ -23,7 +24,6 @@ POSITIONS = "__vltava_captures"
 FAILED, MISREAD, UNANSWERED, DIFFERS = 1, 2, 3, 4
 # Confluent's records of Avro begin with a zero and the id of their schema.
 AVRO_PREFIX_BYTES = 5
-ALL_OPERATIONS = "insert, update, delete, truncate"
 ORDERS = """
 CREATE TABLE orders (id int PRIMARY KEY, item text, cups int);
 INSERT INTO orders VALUES (1, 'tea', 2), (2, 'coffee', 1)
@@ -92,10 +92,10 @@ def committed_records(address: str, topic: str) -> list[Record]:
 class Database:
     """A database with the table `orders`. Its user, its capture and the prefix of its topics have its name."""
 
-    def __init__(self, server: Postgres, name: str) -> None:
+    def __init__(self, server: Postgres, name: str, options: str = "") -> None:
         self.server, self.name, self.slot = server, name, f"vltava_{name}"
         self.url = f"postgresql://{name}@127.0.0.1:{server.port}/{name}"
-        server.sql(f"CREATE DATABASE {name}", f"CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}'")
+        server.sql(f"CREATE DATABASE {name} {options}", f"CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}'")
         self.sql(ORDERS)
 
     def sql(self, *statements: str) -> str:
@@ -110,9 +110,12 @@ class Database:
         self.sql(f"GRANT SELECT ON {table} TO {self.name}", f"ALTER PUBLICATION {self.slot} ADD TABLE {table}")
 
     def change_unnoticed(self, *statements: str) -> None:
-        """Changes rows while the publication has no operations, so that the capture is sent nothing."""
-        silence, restore = (f"ALTER PUBLICATION {self.slot} SET (publish = '{it}')" for it in ("", ALL_OPERATIONS))
-        self.sql("BEGIN", silence, *statements, restore, "COMMIT")
+        """Changes rows of `orders` while it is out of the publication. No statement of PostgreSQL's own could do that
+        without a trace, so this writes to the catalog. Altering the table makes the stream look at that again."""
+        is_orders = "abs(prrelid::int) = 'orders'::regclass::int"
+        move = f"UPDATE pg_publication_rel SET prrelid = -prrelid::int WHERE {is_orders}"
+        refresh = "ALTER TABLE orders RESET (fillfactor)"
+        self.sql("BEGIN", move, refresh, *statements, move, refresh, "COMMIT")
 
     def rows(self, table: str = "orders") -> list[dict[str, Any]]:
         return self.server.rows(f"SELECT * FROM {table} ORDER BY id", self.name)
@@ -178,6 +181,16 @@ class Capture:
 
     def command(self, *options: object, code: int | None = 0) -> str:
         return self.tool("captures", "--capture", self.name, *options, code=code)
+
+    @contextmanager
+    def resuming(self) -> Iterator[None]:
+        """Gives `--resume` to a capture that will not go on, without waiting until the command gives up."""
+        command = [binary(), "captures", "-b", self.node.address, "--capture", self.name, "--resume"]
+        with subprocess.Popen(command) as process:
+            try:
+                yield
+            finally:
+                process.kill()
 
     def status(self) -> dict[str, Any]:
         """Empty if there is no such capture."""

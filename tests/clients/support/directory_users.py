@@ -17,13 +17,13 @@ TOPIC = "pay"
 STATUSES = {200: "written", 401: "refused", 403: "denied", 503: "unknown"}
 
 
-def node_of(folder: Path, settings: dict[str, Any]) -> AccessNode:
+def node_of(folder: Path, settings: dict[str, Any], mechanisms: str = "PLAIN,OAUTHBEARER") -> AccessNode:
     own = {
         "authorizer.groups.enable": "true",
         "listener.name.users.plain.sasl.jaas.config": f'{PLAIN} user_admin="admin";',
         "listener.name.users.plain.sasl.server.callback.handler.class": HANDLER,
     }
-    return AccessNode(folder, "PLAIN,OAUTHBEARER", **own | settings)
+    return AccessNode(folder, mechanisms, **own | settings)
 
 
 def allow(node: AccessNode, group: str) -> None:

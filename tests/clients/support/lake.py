@@ -15,6 +15,7 @@ from typing import Any
 import duckdb
 from botocore.awsrequest import AWSRequest
 from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import ServiceUnavailableError
 
 from support import apache_kafka
 from support.node import until
@@ -66,7 +67,10 @@ class Readers:
         """A table, once it has so many rows."""
 
         def has_enough() -> bool:
-            snapshot = self.catalog.table_exists(f"kafka.{name}") and self.table(name).current_snapshot()
+            try:
+                snapshot = self.catalog.table_exists(f"kafka.{name}") and self.table(name).current_snapshot()
+            except ServiceUnavailableError:  # It is being filled again.
+                return False
             return bool(snapshot and int(snapshot.summary["total-records"]) >= count)
 
         until(f"{name} has {count} rows", has_enough, 120)

@@ -6,6 +6,8 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
@@ -28,8 +30,8 @@ def programs() -> Path:
 class Postgres(Process):
     """Runs from the start of a `with` statement to its end, which removes the data. `settings` count at each start."""
 
-    def __init__(self, log: Path, **settings: object) -> None:
-        self.log, self.programs, [self.port] = log, programs(), free_ports(1)
+    def __init__(self, log: Path, folder: Path | None = None, /, **settings: object) -> None:
+        self.log, self.programs, [self.port] = log, folder or programs(), free_ports(1)
         self.settings = {"wal_level": "logical", "fsync": "off", **settings}
         # PostgreSQL refuses to run as root, and nobody else may enter the folders of root's tests.
         self.user = "nobody" if os.geteuid() == 0 else None
@@ -91,6 +93,16 @@ class Postgres(Process):
     def restart(self) -> None:
         self.stop()
         self.start()
+
+    @contextmanager
+    def altered(self, name: str, value: str) -> Iterator[None]:
+        """Gives a setting of the running server another value for a while."""
+        self.sql(f"ALTER SYSTEM SET {name} = '{value}'", "SELECT pg_reload_conf()")
+        try:
+            until(f"{name} is {value}", lambda: self.sql(f"SHOW {name}") == value)
+            yield
+        finally:
+            self.sql(f"ALTER SYSTEM RESET {name}", "SELECT pg_reload_conf()")
 
     def client(self, name: str) -> list[str]:
         return [f"{self.programs}/{name}", "--quiet", "--host=127.0.0.1", f"--port={self.port}", "--username=postgres"]

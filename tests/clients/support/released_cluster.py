@@ -211,7 +211,8 @@ def offers(cluster: DataCluster) -> Offers:
 def go_on(cluster: DataCluster) -> None:
     """Writes behind the old records and schemas, and reads all of them from other leaders."""
     new = {"schema": '"string"'}
-    assert cluster.registries[1].ok("POST", "/subjects/added/versions", new)["id"] == len(SCHEMAS) + 1
+    # A cluster with mirrors has a series of ids of its own.
+    assert cluster.registries[1].ok("POST", "/subjects/added/versions", new)["id"] >= 100_000_000
     cluster.tool("cluster-mirrors --stop --now --no-fence --mirror east --topics mirrored")
     topics = dict.fromkeys(["tiered", "diskless", "diskless-tiered", *MIRRORED], 1)
     before = set(records(cluster, topics, "read_committed"))

@@ -117,8 +117,11 @@ class Site(Nodes, Brokers, ExitStack):
 
     def fill(self, kinds: Iterable[str], origin: "Site | None" = None, replicas: str = "1") -> Self:
         """Creates topics with the `expected` records. The mirrored one comes from `origin`."""
+        # Once a cluster has a mirror, a new schema would not get the id 1.
+        kinds = list(kinds)
         for kind in kinds:
             self.make(kind, replicas)
+        for kind in kinds:
             self.load(kind, origin)
         return self
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use vltava_client::offsets::{self, EARLIEST, LATEST};
+use vltava_client::offsets::{self, Committer, EARLIEST, LATEST};
 use vltava_protocol::mirrors::link::FOLLOW_LOSSES;
 use vltava_protocol::types::TopicPartition;
 use vltava_protocol::wire::messages::delete_records::{
@@ -18,7 +18,12 @@ const EXCLUDE: &str = "mirror.topic.properties.exclude";
 const DAY_MS: i64 = 86_400_000;
 
 fn node() -> Cluster {
-    Cluster::combined(1, &[&QUICK[..], &["log.cleaner.backoff.ms=100"]].concat())
+    let more = [
+        "log.cleaner.backoff.ms=100",
+        "offsets.topic.replication.factor=1",
+        "offsets.topic.num.partitions=1",
+    ];
+    Cluster::combined(1, &[&QUICK[..], &more[..]].concat())
 }
 
 fn create(cluster: &Cluster, settings: &[&str]) {
@@ -160,6 +165,20 @@ fn copy_folder(cluster: &mut Cluster, from: &str, to: &str) {
     cluster.start(1);
 }
 
+/// Commits the offset 10 for a group.
+fn commit_ten(cluster: &Cluster) {
+    let all = BTreeMap::from([(TopicPartition::new("t", 0), 10)]);
+    let tool = Committer::default();
+    ask(cluster, async |it| offsets::commit(it, "g", &tool, &all).await).expect("a commit");
+}
+
+fn await_rewind_to_five(cluster: &Cluster) {
+    until("the group is moved back", || {
+        let found = ask(cluster, async |it| offsets::committed(it, "g", None).await);
+        found.expect("an answer").into_values().map(|it| it.offset).eq([5])
+    });
+}
+
 #[test]
 fn a_restored_source_takes_no_record_without_permission() {
     let mut east = node();
@@ -185,8 +204,10 @@ fn a_restored_source_takes_no_record_without_permission() {
     change(&west, Action::Recover);
     await_failure(&west, "other records from about offset 5 on");
     change(&west, Action::Resume);
+    commit_ten(&west);
     assert!(tool(&west, &["--recover", "--truncate"]).contains("t-0 loses its last 5 records"));
     until("the source's records arrive", || count(&west, "payload: other") == 5);
+    await_rewind_to_five(&west);
     let (path, lost) = aside(&west, "lost");
     assert_eq!((lost, count(&west, "payload: lost")), (5, 0));
     assert!(tool(&west, &["--describe"]).contains(&format!("on broker 1 in {path}")));
@@ -194,11 +215,15 @@ fn a_restored_source_takes_no_record_without_permission() {
     // That permission is used up, and the link can give the next one.
     copy_folder(&mut east, "copy", "data");
     await_failure(&west, "lost the records");
+    commit_ten(&west);
+    // A link that copies no groups moves them back too.
+    alter(&west, "mirror.groups.include", Some(""));
     alter(&west, FOLLOW_LOSSES, Some("true"));
     until("the mirror follows", || {
         change(&west, Action::Recover);
         span(&west) == [0, 5]
     });
+    await_rewind_to_five(&west);
     await_end(&west, 5);
     let (later, other) = aside(&west, "other");
     assert_eq!(other, 5);

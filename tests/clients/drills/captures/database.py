@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from drills.crash import Load
+from support.crash import Load
 from support.node import until
 from support.postgres import Postgres
 

@@ -23,6 +23,7 @@ ROWS = 1_000_000
 ROUNDS = 3
 PATIENCE = 900
 MORE_COLUMNS = ["price numeric(10, 2)", "paid boolean", "token uuid", "at timestamptz", "note text"]
+BY_HAND = "--set=repair.automatically=false"
 UNLIMITED = "--set=verify.rows.per.second=100000000"
 # The constant writes leave the rows below this id alone, so that the faults which are planted there stay.
 QUIET_IDS = 1_000
@@ -198,7 +199,7 @@ def checks(folder: Path, server: Postgres) -> None:
         (folder / str(rows)).mkdir()
         with running_dev(folder / str(rows), "iceberg.commit.interval.ms=2000") as node:
             capture = Capture(node, new_database(server, f"checks{rows}", rows))
-            capture.create("--iceberg", "--set=topic.creation.default.partitions=3", UNLIMITED)
+            capture.create("--iceberg", "--set=topic.creation.default.partitions=3", UNLIMITED, BY_HAND)
             measure_check(capture, rows)
             if rows == ROWS:
                 find_planted_faults(capture)

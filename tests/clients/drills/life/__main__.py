@@ -1,136 +1,120 @@
-"""Runs the random life of a real cluster, and exits with 1 at the first broken rule."""
+"""Runs the random life of a real cluster, lists the rules that it has broken, and exits with 1 if there are any."""
 
 import argparse
 import os
+import resource
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-from confluent_kafka import KafkaException
-
-from drills.life import checks, plan
-from drills.life.faults import FAULTS
-from drills.life.ledger import Finding
-from drills.life.operators import ACTS
-from drills.life.site import patiently
+from drills.life import plan, plants
+from drills.life.checks import calm, ending
+from drills.life.patience import Patience
+from drills.life.storms import NAMES, Storm
 from drills.life.world import World
 from support.apache_kafka import class_path
 from support.node import binary
 
 # How long the operators and the faults are at work between two calm periods.
 STORM_SECONDS = 50
-OPERATORS = 2
 # Set in the process that has a network and mounts of its own.
 INSIDE = "VLTAVA_LIFE_IS_INSIDE"
 
 
 def parse() -> argparse.Namespace:
-    names = sorted(ACTS | FAULTS)
-    parser = argparse.ArgumentParser(prog="scripts/life", description=__doc__, epilog=f"Acts: {', '.join(names)}.")
-    parser.add_argument("--seed", type=int, default=Random().randrange(1 << 20))
-    parser.add_argument("--minutes", type=float, default=10)
-    parser.add_argument("--only", nargs="+", default=names, choices=names, metavar="ACT", help="use only these acts")
-    parser.add_argument("--without", nargs="+", default=[], choices=names, metavar="ACT", help="leave these acts out")
-    parser.add_argument("--earlier", metavar="PROGRAM", help="begin with this release, and upgrade in the second storm")
+    parser = argparse.ArgumentParser(prog="scripts/life", description=__doc__, epilog=f"Acts: {', '.join(NAMES)}.")
+    add = parser.add_argument
+    add("--seed", type=int, default=Random().randrange(1 << 20))
+    add("--minutes", type=float, default=10, help="begin no storm after this time")
+    add("--only", nargs="+", default=NAMES, choices=NAMES, metavar="ACT", help="use only these acts")
+    add("--without", nargs="+", default=[], choices=NAMES, metavar="ACT", help="leave these acts out")
+    add("--earlier", metavar="PROGRAM", help="begin with this release, and upgrade after a third of the time")
+    add("--spare", action="store_true", help="never restart broker 4, whatever the seed says")
+    add("--stop", action="store_true", help="end with the first calm period that has a finding")
+    add("--slow", type=float, default=1, metavar="FACTOR", help="stretch the time limits and slow the writers down")
+    add("--plant", nargs="*", choices=plants.PLANTS, metavar="FAULT", help="check that these faults, or all, are found")
     return parser.parse_args()
-
-
-def keep_acting(world: World, names: list[str], dice: Random, is_over: threading.Event) -> Counter[str]:
-    """Picks acts until the storm is over, and counts them."""
-    done: Counter[str] = Counter()
-    try:
-        while names and not is_over.wait(dice.uniform(0, 3)):
-            name = dice.choice(names)
-            done[name] += 1
-            try:
-                if name in FAULTS:
-                    with world.harm:
-                        world.journal.write("begins", name)
-                        FAULTS[name](world, dice)
-                        world.journal.write("ends", name)
-                else:
-                    ACTS[name](world, dice)
-            except KafkaException as error:
-                world.journal.write("gives up", f"{name}: {error}")
-    except BaseException:
-        is_over.set()
-        raise
-    return done
-
-
-def upgrade(world: World) -> None:
-    """Restarts the nodes in turn with the present program."""
-    for site in (world.standby, world.main):
-        site.program = world.program
-        for node in site.servers.values():
-            with world.harm:
-                patiently(site.check_whole)
-                site.halt(node, signal.SIGTERM)
-                site.launch(node)
-
-
-def storm(world: World, names: list[str], dice: Random, with_upgrade: bool) -> Counter[str]:
-    is_over = threading.Event()
-    choices = [[name for name in names if name in FAULTS]] + OPERATORS * [[name for name in names if name in ACTS]]
-    with ThreadPoolExecutor(thread_name_prefix="hand") as threads:
-        hands = [threads.submit(keep_acting, world, own, Random(dice.random()), is_over) for own in choices]
-        try:
-            if with_upgrade:
-                upgrade(world)
-            is_over.wait(STORM_SECONDS)
-        finally:
-            is_over.set()
-        return sum((hand.result() for hand in hands), Counter())
 
 
 def live(world: World, options: argparse.Namespace) -> None:
     names = [name for name in options.only if name not in options.without]
-    dice, began, storms = Random(options.seed), time.monotonic(), 0
-    world.begin()
-    while storms == 0 or time.monotonic() - began < 60 * options.minutes:
-        storms += 1
-        done = storm(world, names, dice, with_upgrade=storms == 2 and options.earlier is not None)
-        world.journal.write("calm", "begins")
-        figures = checks.check_all(world)
+    dice, began, seconds = Random(options.seed), time.monotonic(), 60 * options.minutes
+    storm_seconds = min(STORM_SECONDS, seconds)
+    world.fault_seconds *= storm_seconds / STORM_SECONDS
+
+    def next_storm() -> Storm:
+        # The console's calls belong to its pages, and may be others in an earlier release.
+        is_earlier = world.main.program != binary()
+        return Storm(world, dice, [name for name in names if not (is_earlier and name.startswith("console_"))])
+
+    next_storm().run(storm_seconds, is_first=True)
+    while True:
+        calm.judge(world, with_backup="back_up" in names)
         records = sum(len(ledger.acknowledged) for ledger in world.clients.ledgers.values())
-        print(f"{time.monotonic() - began:.0f} s: {done.total()} more acts, {records} records; {figures}")
+        print(
+            f"{(passed := time.monotonic() - began):.0f} s: {records} records, {len(world.journal.findings)} findings"
+        )
+        if options.stop and world.journal.findings:
+            return
+        if world.main.program != binary() and passed > seconds / 3:
+            next_storm().upgrade(binary())
+        elif passed < seconds:
+            next_storm().run(storm_seconds, is_first=False)
+        else:
+            break
+    # The disks of a life with findings are evidence.
+    if not world.journal.findings:
+        ending.judge(world)
 
 
-def main() -> int:
-    options = parse()
+def enter_own_network() -> None:
+    """Goes on in a process whose network has only the loopback device, and whose mounts end with it."""
     if INSIDE not in os.environ:
         # Maven needs the machine's network.
         class_path()
         command = ["unshare", "--net", "--mount", sys.executable, "-u", "-m", "drills.life", *sys.argv[1:]]
         os.execvpe("unshare", command, os.environ | {INSIDE: "1"})
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
-    directory = Path(tempfile.mkdtemp(prefix=f"life-{options.seed}-"))
-    world = World(directory, plan.choose(options.seed), binary(), options.earlier or binary())
+
+def main() -> int:
+    options = parse()
+    enter_own_network()
+    Patience.factor = options.slow
+    if options.plant is not None:
+        return plants.try_out(options.plant or list(plants.PLANTS))
+
+    chosen = plan.choose(options.seed)
+    directory, began = Path(tempfile.mkdtemp(prefix=f"life-{options.seed}-")), time.monotonic()
+    world = World(
+        directory, replace(chosen, spares_a_broker=True) if options.spare else chosen, options.earlier or binary()
+    )
     world.journal.write("plan", str(world.plan))
-    print(f"Seed {options.seed}: {world.plan.layout}, {world.plan.security}. The journal is {directory}/journal.")
+    print(f"Seed {options.seed}: {chosen.layout}, {chosen.security}. The journal is {directory}/journal.")
     try:
-        live(world, options)
-    except Finding as finding:
-        world.journal.write("FINDING", str(finding))
-        print(f"FINDING in seed {options.seed}: {finding}")
-        world.keep_evidence()
-        return 1
+        with world.journal.judging():
+            world.begin()
+            live(world, options)
     finally:
         world.end()
 
+    findings = list(world.journal.findings.values())
+    print(f"Seed {options.seed} has {len(findings)} findings after {(time.monotonic() - began) / 60:.1f} minutes.")
+    for finding in findings:
+        print(f"  {finding.rule}: {finding.subject}")
+    if findings:
+        world.keep_disks()
+        return 1
     world.main.remove_disks()
     world.standby.remove_disks()
     shutil.rmtree(directory)
-    print(f"Seed {options.seed} has found nothing.")
     return 0
 
 

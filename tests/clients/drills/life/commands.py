@@ -1,4 +1,7 @@
-"""The commands that no act of a life runs, by the reason. A test holds them against the reference of commands."""
+"""The commands and the console's calls that no act of a life gives, by the reason.
+
+A test holds them and those of the acts against the reference of commands and the console's source.
+"""
 
 LEFT_OUT = {
     "It changes no cluster": """
@@ -8,10 +11,9 @@ LEFT_OUT = {
         client-compatibility-test console-consumer console-producer console-share-consumer consumer-perf-test
         e2e-latency producer-perf-test share-consumer-perf-test verifiable-consumer verifiable-producer
         verifiable-share-consumer""",
-    "It makes or runs nodes, which the faults do": "container dev server sim storage",
-    "It needs another system, and has a drill of its own": "captures kubernetes takeover",
-    "The set-up or the calm period runs it": "acls cluster",
-    "It has no act yet": """
-        apply client-metrics consumer-groups dead-letters delegation-tokens features master-keys metadata-quorum roll
-        schemas share-groups streams-application-reset streams-groups tables""",
+    "It runs nodes, which the life does itself": "container dev server sim",
+    "It needs PostgreSQL, Kubernetes, Kafka's nodes or Kafka Streams, and has a drill of its own": """
+        captures kubernetes takeover streams-groups""",
+    "It is for a transaction that no coordinator knows, and such a transaction is a finding": """
+        console:transaction-abort""",
 }

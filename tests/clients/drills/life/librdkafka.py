@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
@@ -20,8 +21,10 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from drills.life.ledger import KEYS
 from drills.life.records import number_in, value
 
-# The number of records in a transaction, and the time between two records.
-ROUND, PAUSE_SECONDS = 10, 0.08
+# The number of records in a transaction.
+ROUND = 10
+OFFSET_SECONDS = 15
+PAUSE_SECONDS: dict[str, float] = {}
 MAY_WRITE: defaultdict[str, threading.Event] = defaultdict(threading.Event)
 
 
@@ -30,9 +33,7 @@ def say(*words: object) -> None:
 
 
 def settings(**more: object) -> dict[str, Any]:
-    # Short waits, as in Java, so that the limits of a calm period measure the cluster.
-    quick = {"reconnect.backoff.max.ms": 1000, "topic.metadata.refresh.interval.ms": 5000}
-    return json.loads(sys.argv[1]) | quick | {key.replace("_", "."): it for key, it in more.items()}
+    return json.loads(sys.argv[1]) | {key.replace("_", "."): it for key, it in more.items()}
 
 
 def send(producer: Producer, topic: str, numbers: range) -> None:
@@ -45,7 +46,15 @@ def send(producer: Producer, topic: str, numbers: range) -> None:
     for number in numbers:
         producer.produce(topic, value(topic, number), str(number % KEYS), on_delivery=tell)
         producer.poll(0)
-        time.sleep(PAUSE_SECONDS)
+        time.sleep(PAUSE_SECONDS[topic])
+
+
+def send_offset(producer: Producer, offset: TopicPartition, group: object) -> None:
+    """The call can hang beyond its timeout, so it has a timer of its own, as docs/develop/clients.md advises."""
+    caller = ThreadPoolExecutor(1)
+    call = caller.submit(producer.send_offsets_to_transaction, [offset], group, OFFSET_SECONDS)
+    caller.shutdown(wait=False)
+    call.result(OFFSET_SECONDS + 1)
 
 
 def transact(producer: Producer, topic: str, numbers: range, group: object) -> None:
@@ -54,7 +63,7 @@ def transact(producer: Producer, topic: str, numbers: range, group: object) -> N
     try:
         producer.begin_transaction()
         send(producer, topic, numbers)
-        producer.send_offsets_to_transaction([TopicPartition(topic, 0, numbers.stop)], group, 60)
+        send_offset(producer, TopicPartition(topic, 0, numbers.stop), group)
         if numbers.start % (5 * ROUND) == 0:
             producer.flush(60)
             producer.abort_transaction(60)
@@ -82,7 +91,7 @@ def write(topic: str, is_transactional: bool) -> None:
         numbers = range(first, first + ROUND)
         try:
             if producer is None:
-                producer = Producer(settings(**own))
+                producer = Producer(settings(**own, request_timeout_ms=9000))
                 if is_transactional:
                     producer.init_transactions(60)
             if not MAY_WRITE[topic].is_set():
@@ -93,8 +102,8 @@ def write(topic: str, is_transactional: bool) -> None:
                 transact(producer, topic, numbers, group)
             else:
                 send(producer, topic, numbers)
-        except (KafkaException, SystemError) as error:
-            say("error", topic, error)
+        except (KafkaException, SystemError, TimeoutError) as error:
+            say("error", topic, repr(error))
             if producer is not None:
                 retire(producer)
             producer = None
@@ -103,7 +112,7 @@ def write(topic: str, is_transactional: bool) -> None:
 def read(topic: str, protocol: str) -> None:
     own = {"group_id": topic, "group_protocol": protocol, "auto_offset_reset": "earliest"}
     while True:
-        consumer = Consumer(settings(**own, auto_commit_interval_ms=500))
+        consumer = Consumer(settings(**own, auto_commit_interval_ms=2000, fetch_wait_max_ms=2000))
         consumer.subscribe([topic])
         while True:
             if (message := consumer.poll(1)) is None:
@@ -128,7 +137,8 @@ def main() -> None:
             MAY_WRITE[topic].set()
         elif order == "write":
             MAY_WRITE[topic].set()
-            threading.Thread(target=write, args=(topic, more == ["True"]), daemon=True).start()
+            PAUSE_SECONDS[topic] = int(more[1]) / 1000
+            threading.Thread(target=write, args=(topic, more[0] == "True"), daemon=True).start()
         else:
             threading.Thread(target=read, args=(topic, *more), daemon=True).start()
     os._exit(0)

@@ -1,81 +1,100 @@
-"""All that the acts and checks of a life share: two clusters, the topics, and the clients."""
+"""All that the acts, faults and checks of a life share: two clusters, the topics, and the clients."""
 
 import json
 import os
 import random
 import subprocess
 import threading
+from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 
 from drills.life.clients import Clients
-from drills.life.ledger import Finding
-from drills.life.plan import KINDS, LAYOUTS, Plan, TopicPlan
+from drills.life.desk import Activity, Desk
+from drills.life.journal import Journal
+from drills.life.patience import Patience, patiently
+from drills.life.plan import LAYOUTS, SURVIVOR, Plan, TopicPlan
 from drills.life.records import SCHEMA
-from drills.life.site import SCRAM, Journal, Site, patiently
-from support.node import write_properties
+from drills.life.rules import Finding
+from drills.life.settings import SCRAM, jaas
+from drills.life.site import Site
 from support.nodes import Member, combined
 
 MAKE_CERTS = Path(__file__).parents[4] / "scripts/make-certs"
-# The name of the link by which the standby copies topics.
-LINK = "main"
-# This broker is never restarted, so that a leak has the time to show.
-SURVIVOR = 4
 
 
 class World:
-    """The clusters `main` and `standby`. They begin with the program `earlier`, and go on with `program`."""
+    """The clusters `main` and `standby`. Each has a link to the other, with the other's name."""
 
-    def __init__(self, directory: Path, plan: Plan, program: str, earlier: str) -> None:
-        self.directory, self.plan, self.program = directory, plan, program
-        self.journal = Journal(directory / "journal")
-        self.main = Site(directory / "main", LAYOUTS[plan.layout], plan, earlier, self.journal)
-        self.standby = Site(directory / "standby", combined(1), plan, earlier, self.journal)
-        # Held while a node is harmed. We promise to survive only one such fault at a time.
-        self.harm = threading.Lock()
-        self.backups, self.backing_up = directory / "backups", threading.Lock()
-        # The topics that the standby has begun to copy, and those that have been brought back by undo.
-        self.mirrored: set[str] = set()
-        self.restored: set[str] = set()
-        # The topics that have got their master key after their first records.
-        self.encrypted_late: set[str] = set()
+    def __init__(self, directory: Path, plan: Plan, program: str) -> None:
+        self.directory, self.plan = directory, plan
+        self.journal, self.desk = Journal(directory / "journal"), Desk()
+        self.main = Site(directory / "main", LAYOUTS[plan.layout], plan, program, self.journal)
+        self.standby = Site(directory / "standby", combined(1), plan, program, self.journal)
+        self.keys, self.backups = directory / "keys", directory / "backups"
+        # We promise to survive only one fault at a time.
+        self.harm = Activity(is_exclusive=True)
+        self.moves = Activity(is_exclusive=False)
+        #: The longest that a fault lasts, unless it waits for something.
+        self.fault_seconds = 14.0
+        #: The rare events in each topic's past, such as `restored` or `mirrored`.
+        self.past: defaultdict[str, set[str]] = defaultdict(set)
+        #: For each table, the numbers that an erasure has named, and whether it was confirmed.
+        self.erased: defaultdict[str, dict[int, bool]] = defaultdict(dict)
+        #: The checks that have failed. They would only fail again, each after a long wait.
+        self.failed_checks: set[str] = set()
 
     def begin(self) -> None:
-        self.main.keys.touch(0o600)
-        self.main.keys.write_text(f"life = {os.urandom(32).hex()}\n")
-        subprocess.run([MAKE_CERTS, self.main.certs], check=True, capture_output=True)
+        self.keys.touch(0o600)
+        self.keys.write_text(f"life = {os.urandom(32).hex()}\n")
+        if self.plan.has_tls:
+            subprocess.run([MAKE_CERTS, self.directory / "certs"], check=True, capture_output=True)
+        if self.plan.encrypts_bucket:
+            for words in ("genpkey -algorithm RSA -out private.pem", "pkey -in private.pem -pubout -out public.pem"):
+                subprocess.run(["openssl", *words.split()], cwd=self.directory, check=True, capture_output=True)
         self.main.begin()
         self.standby.begin()
 
         for topic in self.plan.topics:
             self.create(topic)
+        for site, other in [(self.standby, self.main), (self.main, self.standby)]:
+            self.link(site, other)
+            if self.plan.has_logins:
+                for user in ("analyst", "guest"):
+                    site.insist("configs", "--alter", "--user", user, "--add-config", f"{SCRAM}=[password={user}]")
         if self.plan.has_logins:
-            self.admit("analyst")
-        link = self.directory / "link.properties"
-        write_properties(link, self.main.tool_settings("admin") | {"mirror.sync.interval.ms": 2000})
-        self.standby.insist("cluster-mirrors", "--create", "--mirror", LINK, "--mirror-config", link)
+            # The analyst may read all topics, but no masked fields.
+            self.main.insist(
+                "acls", "--add", "--allow-principal", "User:analyst", "--operation", "Read", "--topic", "*"
+            )
         self.clients = Clients(self.main, self.plan.topics)
 
     def create(self, topic: TopicPlan) -> None:
-        def register() -> None:
-            try:
-                self.main.registry.ok("POST", f"/subjects/{topic.name}-value/versions", {"schema": SCHEMA})
-            except (AssertionError, OSError) as error:
-                raise Finding("a schema is refused", str(error)) from error
-
-        if topic.kind in ("validated", "masked"):
-            patiently(register)
-        settings = [f"--config={key}={value}" for key, value in KINDS[topic.kind].items()]
+        if topic.table or topic.kinds & {"validated", "masked"}:
+            schema = self.write_file("life.avsc", SCHEMA)
+            self.main.insist("schemas", "register", f"{topic.name}-value", schema, connection=self.registry())
+        settings = [f"--config={key}={value}" for key, value in topic.settings().items()]
         size = ["--partitions", 2, "--replication-factor", topic.factor]
         self.main.insist("topics", "--create", "--if-not-exists", "--topic", topic.name, *size, *settings)
         if topic.protocol == "share":
             reading = "share.auto.offset.reset=earliest,share.isolation.level=read_committed"
-            self.main.insist("configs", "--alter", "--group", topic.name, "--add-config", reading)
+            for site in (self.main, self.standby):
+                site.insist("configs", "--alter", "--group", topic.name, "--add-config", reading)
 
-    def admit(self, user: str) -> None:
-        """Creates a user that may read all topics, but no masked fields."""
-        self.main.insist("configs", "--alter", "--user", user, "--add-config", f"{SCRAM}=[password={user}]")
-        self.main.insist("acls", "--add", "--allow-principal", f"User:{user}", "--operation", "Read", "--topic", "*")
+    def link(self, site: Site, source: Site) -> None:
+        sync = {"mirror_sync_interval_ms": 5000, "mirror_tiered_topics_enable": "true"}
+        sync |= {"mirror_remote_topics_include": "diskless.*"}
+        if site is self.standby:
+            sync |= {"mirror_schemas_enable": "true", "mirror_quotas_enable": "true"}
+            sync |= {"mirror_acls_include": ".*"} if self.plan.has_logins else {}
+        file = source.write_login("link", jaas("admin", "admin"), **sync)
+        site.insist("cluster-mirrors", "--create", "--mirror", source.name, "--mirror-config", file)
+
+    def registry(self) -> list[object]:
+        """The options by which a tool reaches the schema registry."""
+        login = "basic.auth.user.info=admin:admin\n" if self.plan.has_logins else ""
+        urls = ",".join(f"http://127.0.0.1:{port}" for port in self.main.registries.values())
+        return ["--registry", urls, "--command-config", self.write_file("registry.properties", login)]
 
     def end(self) -> None:
         if hasattr(self, "clients"):
@@ -83,31 +102,45 @@ class World:
         self.main.end()
         self.standby.end()
 
-    def keep_evidence(self) -> None:
-        """Ends the nodes, and copies their disks, which end with this process, into their folders."""
-        if hasattr(self, "clients"):
-            self.clients.log_threads()
-        self.main.end()
-        self.standby.end()
+    def keep_disks(self) -> None:
+        """Copies the disks, which end with this process, into the nodes' folders."""
         for node in [*self.main.servers.values(), *self.standby.servers.values()]:
             subprocess.run(["cp", "--archive", "--sparse=always", node.data, node.directory / "disk"], check=False)
 
-    def backup_command(self) -> list[object]:
-        return ["backup", "--to", self.backups, "--encryption-keys", self.main.keys]
+    def hasten_moves(self) -> None:
+        """Lifts the throttles that operators have left, under which a replica may never catch up."""
+        self.main.tool("rebalance", "--wait", "--throttle", "1GB", seconds=Patience.brief() / 2)
 
-    def topic(self, dice: random.Random, fits: Callable[[TopicPlan], bool] = lambda _: True) -> TopicPlan | None:
-        """One of the topics that fit. Those with a rare past are favoured."""
-        topics = [topic for topic in self.plan.topics if fits(topic)]
-        weights = [3 if topic.name in self.restored | self.mirrored else 1 for topic in topics]
-        return dice.choices(topics, weights)[0] if topics else None
+    def settle(self) -> None:
+        """Waits until all replicas are in sync."""
+
+        def check() -> None:
+            try:
+                self.main.view.check_whole()
+            except Finding:
+                self.hasten_moves()
+                raise
+
+        patiently(check)
+
+    def backup_command(self) -> list[object]:
+        return ["backup", "--to", self.backups, "--encryption-keys", self.keys]
+
+    def mortals(self) -> list[Member]:
+        """The nodes of the main cluster that may be restarted."""
+        return [node for node in self.main.servers.values() if node.id != SURVIVOR or not self.plan.spares_a_broker]
 
     def mortal(self, dice: random.Random, fits: Callable[[Member], bool] = lambda _: True) -> Member:
-        """A node of the main cluster that may be restarted."""
-        return dice.choice([node for node in self.main.servers.values() if node.id != SURVIVOR and fits(node)])
+        return dice.choice([node for node in self.mortals() if fits(node)])
+
+    def write_file(self, name: str, text: str) -> Path:
+        """Writes the input of a command. Each thread has files of its own."""
+        file = self.directory / f"{threading.current_thread().name}-{name}"
+        file.write_text(text)
+        return file
 
     def file_of_partitions(self, *partitions: dict[str, object]) -> Path:
         """Writes the input of `reassign-partitions` or `delete-records`."""
-        file = self.directory / f"{threading.current_thread().name}.json"
-        file.write_text(json.dumps({"version": 1, "partitions": partitions}))
-        self.journal.write("plans", file.read_text())
-        return file
+        text = json.dumps({"version": 1, "partitions": partitions})
+        self.journal.write("plans", text)
+        return self.write_file("partitions.json", text)

@@ -10,10 +10,10 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import SerializationContext
 
-from drills.crash_txn import client
 from drills.mirror_cluster import Region, Stage, output_of
 from drills.platforms import SAMPLES, encoded, perform
 from drills.tables import start_minio
+from support.crash_txn import client
 from support.lake import Readers
 from support.node import KAFKA, VLTAVA, binary, until
 from support.nodes import combined

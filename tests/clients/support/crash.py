@@ -1,20 +1,11 @@
-"""Checks that a node killed under load (kill -9) loses nothing that it has acknowledged.
+"""A mixed load on a node that is killed (kill -9), and the check that nothing acknowledged is lost."""
 
-crash.py ROUNDS [DIRECTORY]: kills a node under a mixed load ROUNDS times and starts it again on the same directory,
-then reads everything back. Fails when a record is missing or duplicated, when a committed offset or a topic is not what
-was acknowledged, or when a restart took longer than RESTART_MS_MAX (1000).
-"""
-
-import gc
 import os
 import random
-import sys
-import tempfile
 import threading
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import Callable
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -164,17 +155,14 @@ def topics() -> dict[str, str]:
     return {one: f"kept-{place % 3}" for place, one in enumerate(names)}
 
 
-def serving(node: Node) -> float:
-    """Starts the node. Returns the milliseconds until every partition of the kept topics answers."""
-    begun = time.monotonic()
+def serving(node: Node) -> None:
+    """Starts the node, and waits until every partition of the kept topics answers."""
     node.start(node.port())
     consumer = Consumer({"bootstrap.servers": node.address, "group.id": "w"})
     for topic in sorted(set(topics().values())):
         for partition in range(PARTITIONS):
             consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=30)
-    took = (time.monotonic() - begun) * 1000
     consumer.close()
-    return took
 
 
 def read_back(address: str, topic: str) -> Labels:
@@ -200,7 +188,7 @@ class Findings:
     """Compares the acknowledgements with the data on the node."""
 
     def __init__(self) -> None:
-        self.acknowledged, self.missing, self.duplicates, self.slowest = 0, 0, 0, 0.0
+        self.acknowledged, self.missing, self.duplicates = 0, 0, 0
         self.complaints: list[str] = []
 
     def records(self, address: str, producers: list[Producing]) -> None:
@@ -239,7 +227,7 @@ class Findings:
         self.complaints += [f"topic {name} is back" for name in sorted(administering.gone & known)]
 
 
-def run(rounds: int, directory: str, say: Callable[[str], None] = print) -> Findings:
+def run(rounds: int, directory: str) -> Findings:
     """Kills a node `rounds` times under load, and returns the findings."""
     os.makedirs(directory, exist_ok=True)
     node = Node(os.path.join(directory, "data"), "offsets.topic.num.partitions=8").start()
@@ -255,18 +243,13 @@ def run(rounds: int, directory: str, say: Callable[[str], None] = print) -> Find
     loads = [*producers, *committing, administering]
     for load in loads:
         load.start()
-    # The loads remember millions of records. A search for cycles among them stops every thread, and would count as time
-    # that the node took.
-    gc.disable()
     try:
-        for round_ in range(rounds):
+        for _ in range(rounds):
             acknowledged = sum(len(one.acknowledged) for one in producers)
             wait_for_more(producers, acknowledged + 500)
             time.sleep(random.uniform(0.2, 1.5))
             node.kill()
-            took = serving(node)
-            findings.slowest = max(findings.slowest, took)
-            say(f"round {round_ + 1}: {acknowledged} acknowledged before, served again after {took:.0f} ms")
+            serving(node)
         wait_for_more(producers, sum(len(one.acknowledged) for one in producers) + 500)
         for load in loads:
             load.stop()
@@ -282,7 +265,6 @@ def run(rounds: int, directory: str, say: Callable[[str], None] = print) -> Find
         findings.topics(node.address, administering)
         node.stop()
     finally:
-        gc.enable()
         node.end()
     return findings
 
@@ -292,21 +274,3 @@ def wait_for_more(producers: list[Producing], count: int) -> None:
     while sum(len(one.acknowledged) for one in producers) < count:
         assert time.monotonic() < deadline, "the load does not go on"
         time.sleep(0.02)
-
-
-def main(arguments: list[str]) -> int:
-    rounds = int(arguments[0]) if arguments else 5
-    with tempfile.TemporaryDirectory() as scratch:
-        found = run(rounds, arguments[1] if len(arguments) > 1 else scratch)
-    for complaint in found.complaints:
-        print(f"crash: {complaint}")
-    print(
-        f"crash: {rounds} rounds, {found.acknowledged} acknowledged, {found.missing} missing, "
-        f"{found.duplicates} duplicates, slowest restart {found.slowest:.0f} ms"
-    )
-    slow = found.slowest > float(os.environ.get("RESTART_MS_MAX", "1000"))
-    return 1 if found.missing or found.duplicates or found.complaints or slow else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

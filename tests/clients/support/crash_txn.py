@@ -1,27 +1,19 @@
 """Checks that consuming and producing in transactions is exactly once while the node is killed (kill -9).
 
-crash_txn.py ROUNDS [DIRECTORY]: a producer numbers records, and a copier takes them to another topic in transactions,
-some of which it aborts. A reader uses read_committed. The node is killed ROUNDS times and starts again on the same
+A producer numbers records, and a copier takes them to another topic in transactions,
+some of which it aborts. A reader uses read_committed. The node is killed, and starts again on the same
 directory. Then every record must be there once and in order, and the reader must have seen nothing else.
-
-COPIER names a command that copies instead, such as Kafka's TransactionalMessageCopier. Its options are --broker-list,
---input-topic, --input-partition, --output-topic, --transactional-id, --consumer-group and others.
 """
 
-import atexit
 import os
 import random
-import shlex
-import subprocess
-import sys
-import tempfile
 import time
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from drills.crash import Load
+from support.crash import Load
 from support.node import Node
 
 PARTITIONS = 2
@@ -143,33 +135,6 @@ class Copier(Load):
         consumer.assign(here)
 
 
-class Command:
-    """A copier in a process of its own, which is started again when it ends."""
-
-    def __init__(self, address: str, partition: int, directory: str) -> None:
-        self.partition, self.directory, self.restarts = partition, directory, -1
-        options = (
-            f"--broker-list {address} --input-topic in --input-partition {partition} --output-topic out"
-            f" --transactional-id copier-{partition} --consumer-group {GROUP}-{partition}"
-            " --transaction-size 100 --transaction-timeout 20000 --enable-random-aborts --use-group-metadata"
-        )
-        self.arguments = [*shlex.split(os.environ["COPIER"]), *options.split()]
-        self.process: subprocess.Popen[bytes] | None = None
-        # Ends the process even if the test fails.
-        atexit.register(self.stop)
-
-    def keep(self) -> None:
-        if self.process is None or self.process.poll() is not None:
-            self.restarts += 1
-            with open(f"{self.directory}-copier-{self.partition}.log", "ab") as log:
-                self.process = subprocess.Popen(self.arguments, stdout=log, stderr=log)
-
-    def stop(self) -> None:
-        if self.process is not None and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
-
-
 class Reader(Load):
     """Reads committed records all the time."""
 
@@ -210,15 +175,10 @@ def rounds_of(node: Node, rounds: int, pause: tuple[float, float] = (0.3, 1.5)) 
     admin = AdminClient(client(node.address))
     for made in admin.create_topics([NewTopic(name, PARTITIONS, 1) for name in ("in", "out")]).values():
         made.result(30)
-    is_own = "COPIER" not in os.environ
     reader = Reader(node.address)
-    source = Source(node.address, 0.002 if is_own else 0.02, reader)
-    parts: list[Load] = [source, reader]
-    commands = []
-    if not is_own:
-        commands = [Command(node.address, partition, node.directory) for partition in range(PARTITIONS)]
-    else:
-        parts += [Copier(node.address, partition) for partition in range(PARTITIONS)]
+    source = Source(node.address, 0.002, reader)
+    copiers = [Copier(node.address, partition) for partition in range(PARTITIONS)]
+    parts: list[Load] = [source, reader, *copiers]
     for part in parts:
         part.start()
     for _ in range(rounds):
@@ -227,8 +187,6 @@ def rounds_of(node: Node, rounds: int, pause: tuple[float, float] = (0.3, 1.5)) 
         # The node runs long enough for some transactions, however slow the machine is.
         while time.monotonic() < end or reader.count() < seen + ROUND_RECORDS_MIN:
             assert time.monotonic() < begun + TIMEOUT, f"the chain stands still at {reader.count()}"
-            for command in commands:
-                command.keep()
             time.sleep(0.05)
         node.kill()
         node.start(node.port())
@@ -236,13 +194,9 @@ def rounds_of(node: Node, rounds: int, pause: tuple[float, float] = (0.3, 1.5)) 
     source.join(TIMEOUT)
     deadline = time.monotonic() + TIMEOUT
     while not reader.is_done(source.sent):
-        for command in commands:
-            command.keep()
         assert time.monotonic() < deadline, f"{[len(seen) for seen in reader.seen]} of {source.sent} are copied"
         time.sleep(0.1)
     time.sleep(0.5)
-    for command in commands:
-        command.stop()
     for part in parts:
         part.stop()
     for part in parts:
@@ -256,29 +210,9 @@ def rounds_of(node: Node, rounds: int, pause: tuple[float, float] = (0.3, 1.5)) 
     again.stop()
     again.join(TIMEOUT)
     check("the topic", again.seen, source.sent)
-    copiers = [part for part in parts if isinstance(part, Copier)]
     return {
         "records": sum(source.sent),
         "commits": sum(copier.commits for copier in copiers),
         "aborts": sum(copier.aborts for copier in copiers),
-        "restarts of copiers": sum(one.restarts for one in copiers) + sum(one.restarts for one in commands),
+        "restarts of copiers": sum(one.restarts for one in copiers),
     }
-
-
-def main() -> None:
-    rounds = int(sys.argv[1])
-    directory = sys.argv[2] if len(sys.argv) > 2 else os.path.join(tempfile.mkdtemp(), "node")
-    node = Node(directory).start()
-    try:
-        told = rounds_of(node, rounds)
-        print(
-            f"{rounds} kills: exactly once and in order; "
-            + ", ".join(f"{count} {name}" for name, count in told.items())
-        )
-        node.stop()
-    finally:
-        node.end()
-
-
-if __name__ == "__main__":
-    main()

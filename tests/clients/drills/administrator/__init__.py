@@ -1,0 +1,1 @@
+"""The random administrator of a captured database, which `scripts/life --database` runs."""

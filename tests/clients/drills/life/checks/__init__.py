@@ -1,0 +1,1 @@
+"""What a calm period and the end of a life judge. `calm.py` runs the other files' checks."""
