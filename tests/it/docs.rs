@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::crates;
 
-/// The pages at the top of the repository, in `docs` with its folders, and of `scripts` and `tests`.
+/// The pages at the top of the repository and in `docs`, and those of `scripts`, `tests` and crates.
 fn pages() -> Vec<String> {
     let mut pages = vec!["scripts/README.md".to_owned(), "tests/README.md".to_owned()];
+    let of_crates = crates().into_iter().map(|name| format!("src/{name}/README.md"));
+    pages.extend(of_crates.filter(|page| Path::new(page).exists()));
     let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(Path::new(".").join(&folder)).expect("a folder can be read") {
