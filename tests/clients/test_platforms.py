@@ -73,7 +73,7 @@ def sites(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Site]]:
 
 
 def pseudonym(value: bytes) -> bytes:
-    """By the formula of docs/secure/pseudonyms.md."""
+    """By the formula of docs/reference/mask-rules.md."""
     mac = CMAC(AES(hmac.digest(MASTER, b"pseudonym pii", "sha256")))
     mac.update(value)
     bits = int.from_bytes(mac.finalize()) & ~(0xF << 76 | 3 << 62) | 8 << 76 | 2 << 62
