@@ -9,7 +9,8 @@ use super::fault::Fault;
 use super::topics::find_same_topic;
 use vltava_client::Cluster;
 use vltava_client::admin::settings::{self, Scope};
-use vltava_protocol::amounts::Unit;
+use vltava_config::keys;
+use vltava_protocol::amounts::{Unit, convert_setting};
 use vltava_protocol::wire::codec::Wire;
 
 /// The kind of resource that settings belong to, with its resource type in the protocol.
@@ -59,16 +60,31 @@ pub(super) fn amounts(asked: Typed) -> Result<Value, Fault> {
     Ok(json!({"values": values}))
 }
 
+/// Converts one value. A mistyped number is refused here, because the brokers' refusal has Kafka's
+/// words, which name only a type of Java.
 fn plain_number(name: &str, text: String) -> Result<String, Fault> {
-    let Some(unit) = Unit::of_setting(name) else { return Ok(text) };
-    let value = unit.convert(text.trim().to_owned());
-    if value.is_empty() || value.parse::<f64>().is_ok_and(f64::is_finite) {
+    let unit = Unit::of_setting(name);
+    let key = keys::find(keys::TOPIC, name).or_else(|| keys::find_setting(name));
+    let value = convert_setting(name, text.trim().to_owned());
+    let is_finite = value.parse::<f64>().is_ok_and(f64::is_finite);
+
+    let (is_valid, plain_example) = match key.map(|key| key.kind) {
+        Some(keys::Kind::Short | keys::Kind::Int | keys::Kind::Long) => {
+            (value.parse::<i64>().is_ok(), "a whole number")
+        }
+        Some(keys::Kind::Double) => (is_finite, "a number such as 0.5"),
+        // Quotas and the limits of tenants are in no table of keys. An empty text removes them.
+        None if unit.is_some() => (is_finite || value.is_empty(), "a number"),
+        _ => return Ok(text),
+    };
+    if is_valid {
         return Ok(value);
     }
 
     let example = match unit {
-        Unit::Millis | Unit::Seconds => "a time such as 30s, 12h or 7d",
-        Unit::Bytes => "a size such as 500MB or 10GiB",
+        Some(Unit::Millis | Unit::Seconds) => "a time such as 30s, 12h or 7d",
+        Some(Unit::Bytes) => "a size such as 500MB or 10GiB",
+        None => plain_example,
     };
     Err(Fault::wrong(format!("{text:?} is not {example}, which {name} needs.")))
 }
@@ -112,5 +128,9 @@ mod tests {
         assert_eq!(read("retention.ms", "-1").as_deref(), Ok("-1"));
         assert_eq!(read("cleanup.policy", "1d").as_deref(), Ok("1d"));
         assert!(read("segment.bytes", "1d").is_err_and(|why| why.contains("a size such as")));
+        assert!(read("retention.ms", "1.5").is_err_and(|why| why.contains("a time such as")));
+        assert!(read("num.io.threads", "").is_err_and(|why| why.contains("a whole number")));
+        assert_eq!(read("min.cleanable.dirty.ratio", " 0.1").as_deref(), Ok("0.1"));
+        assert_eq!(read("producer_byte_rate", "").as_deref(), Ok(""));
     }
 }

@@ -23,6 +23,12 @@ let exited = new AbortController();
  */
 let known = /** @type {any} */ (null);
 
+/**
+ * The modules that could not be loaded. A browser does not ask for them again until the console is loaded anew.
+ * @type {Set<string>}
+ */
+const failedFiles = new Set();
+
 /** Shows the sidebar and the page of the address, for the user who has logged in. */
 function enter() {
   exited = new AbortController();
@@ -126,9 +132,12 @@ async function open() {
   if (signal.aborted) return;
   if (module) return main.replaceChildren(h("div", {}, module.show(path, signal)));
 
-  // A browser does not ask again for a module that has failed.
   sayMissing();
-  const retry = setInterval(() => pulse.isLost || session().then(() => location.reload(), () => {}), QUICK_MS);
+  const reloadIfBack = () => pulse.isLost || session().then(() => location.reload(), () => {});
+  // An earlier failure says nothing about the node as it is now.
+  if (failedFiles.has(page.file)) reloadIfBack();
+  failedFiles.add(page.file);
+  const retry = setInterval(reloadIfBack, QUICK_MS);
   signal.addEventListener("abort", () => clearInterval(retry));
 }
 

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { inUnits, LONG_MAX } from "./format.js";
 import { live } from "./live.js";
 import { table } from "./table.js";
-import { amounts, decimal, integer } from "./typed.js";
+import { amounts } from "./typed.js";
 
 /**
  * Kafka's numbers of the places. Their order puts what somebody has set before the defaults.
@@ -18,8 +18,8 @@ const SOURCES = {
 };
 const OWN = { topic: 1, broker: 2, loggers: 6 };
 const LEVELS = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"];
-/** Kafka's numbers of the types of settings. */
-const [BOOLEAN, WHOLE_NUMBERS, DOUBLE] = [1, [3, 4, 5], 6];
+/** Kafka's number of this type of settings. */
+const BOOLEAN = 1;
 /** The settings that delete records when they are lowered, and those that may do so with any change. */
 const LIMIT = /^(log\.)?retention\.(ms|bytes)$/;
 const POLICY = /^(log\.)?cleanup\.policy$/;
@@ -74,9 +74,7 @@ async function edit(owner, config) {
 
   /** @param {Texts} typed */
   async function preview(typed) {
-    let value = (await amounts({ [name]: typed.value }))[name];
-    if (WHOLE_NUMBERS.includes(configType)) value = String(integer(value));
-    if (configType === DOUBLE && !Number.isFinite(Number(value))) decimal(value);
+    const value = (await amounts({ [name]: typed.value }))[name];
     const lost = loss(config, value);
     return { shown: lost && warning(lost), value };
   }

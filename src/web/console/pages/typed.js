@@ -48,7 +48,7 @@ export function decimal(text) {
 
 /**
  * The values of settings or quotas, by their names, with each size or span of time as a plain number. The node converts
- * them, so that the tools and the console know the same units.
+ * them, so that the tools and the console know the same units, and it refuses a mistyped number.
  * @param {Texts} texts
  */
 export async function amounts(texts) {
