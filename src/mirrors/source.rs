@@ -19,6 +19,7 @@ use vltava_network::sasl::{self, Login, Mechanism};
 use vltava_network::tls;
 use vltava_network::transport::Transport;
 use vltava_objects::object_store::{Identity, msk};
+use vltava_protocol::advice::Command;
 use vltava_protocol::collect::CollectMap;
 use vltava_protocol::error::{ApiError, ErrorCode};
 use vltava_protocol::mirrors::link::{Link, OPENED_BY};
@@ -197,7 +198,8 @@ pub(super) fn identify<'a>(
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
         let remedy = match mirror.source_name {
             Some(_) => format!(
-                " Keep the old records with --stop --now, then go on with --start --topics {name} --as NAME."
+                " Keep the old records with --stop --now, then go on with {}.",
+                Command::new("--start").option("--topics", name).flag("--as NAME")
             ),
             None => String::new(),
         };

@@ -16,9 +16,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
+from confluent_kafka import Producer
 
 from support.access import AccessNode
-from support.node import binary, until
+from support.captures import FAILED, Capture, Database, committed_records, running_dev, topics_at
+from support.node import Node, binary, until
+from support.postgres import Postgres
 
 PIECES = [
     *"-=+@'\"\\$`!#%&;,:/?*[]{}()<>|~ \t\n\r",
@@ -89,7 +93,8 @@ class Admin:
 def admin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Admin]:
     folder = tmp_path_factory.mktemp("odd")
     (home := folder / "my $home").mkdir()
-    with AccessNode(folder) as node:
+    single = {"transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
+    with AccessNode(folder, **single, **{"transaction.state.log.num.partitions": 1}) as node:
         admin = Admin(node, home)
         admin.run("topics --create --topic=-1.10 --partitions 1")
         admin.run("console-producer --topic=-1.10", given="a\nb\n")
@@ -139,6 +144,103 @@ def test_advice_acts_on_the_name_that_it_is_about(admin: Admin) -> None:
         (advice,) = re.findall("(?m)next: (vltava why .*)", answer)
         state = json.loads(admin.paste(advice.replace(" why ", " why --json ", 1)).stdout)["state"]
         assert name in state, advice
+
+
+def test_advice_ends_the_transaction_that_it_is_about(admin: Admin) -> None:
+    admin.run("topics --create --topic=-open --partitions 1")
+    producers = [Producer({"bootstrap.servers": f"127.0.0.1:{admin.node.ports[3]}", "transactional.id": it}) for it in NAMES]
+    for producer in producers:
+        producer.init_transactions(60)
+        producer.begin_transaction()
+        producer.produce("-open", "tea", timestamp=1)
+        assert producer.flush(60) == 0
+
+    # Each advice is about the oldest open transaction.
+    for offset in range(len(NAMES)):
+        ask = "why lso --seconds 0 -- -open-0"
+        until("it is the oldest", lambda at=offset: f"began at offset {at},".encode() in admin.attempt(ask).stdout)
+        (advice,) = re.findall("(?m)discard its records now: (.*)", admin.run(ask, code=1))
+        assert admin.paste(advice).returncode == 0, advice
+    until("all have ended", lambda: admin.attempt("why lso -- -open-0").returncode == 0)
+
+
+def test_advice_takes_a_topic_from_the_owner_that_it_names(admin: Admin) -> None:
+    def declare(owner: str, partitions: int) -> None:
+        declared = {"owner": owner, "topics": {"-owned": {"partitions": partitions}}}
+        (admin.home / "team.yaml").write_text(yaml.safe_dump(declared))
+
+    declare("first", 1)
+    admin.run("apply team.yaml")
+    for partitions, name in enumerate([*filter(str.isprintable, NAMES), "last"], 2):
+        declare(name, partitions)
+        (advice,) = re.findall(r"(?m)\(needs (--take-from.*)\)$", admin.attempt("plan team.yaml").stdout.decode())
+        done = admin.paste(f"vltava apply team.yaml {advice}")
+        assert done.returncode == 0, done
+
+
+def test_advice_names_a_profile_and_its_file(admin: Admin) -> None:
+    said = admin.run(f"profiles create --password-file - --user admin --mechanism PLAIN -- -ü 127.0.0.1:{admin.node.port}", given="admin")
+    ((option, export),) = re.findall(r"Use it with (.*), or (export .*)\.", said)
+    assert admin.paste(f"vltava topics --list {option}").returncode == 0, option
+
+    next(admin.home.rglob("-ü.*")).chmod(0o644)
+    (advice,) = re.findall("(?m)chmod .*", admin.paste(f"{export}; vltava topics --list").stderr.decode())
+    assert admin.paste(f"{advice}; {export}; vltava topics --list").returncode == 0, advice
+
+
+def test_advice_sets_the_retention_of_a_restored_topic_back(admin: Admin) -> None:
+    admin.run("topics --create --topic=-old --partitions 1 --config retention.ms=3600001")
+    admin.run("console-producer --topic=-old --json", given='{"value": "tea", "timestamp": 1}')
+    admin.run("backup --topics=-old --to", str(admin.home / "saved"))
+    admin.run("topics --delete --topic=-old")
+    done = admin.attempt("restore --from", str(admin.home / "saved"))
+    (advice,) = re.findall("(?m)To set it back: (.*)", (done.stdout + done.stderr).decode())
+    assert admin.paste(advice).returncode == 0, advice
+    until("it is set", lambda: "retention.ms=3600001" in admin.run("configs --describe --topic=-old"))
+
+
+def test_advice_fences_only_the_topic_that_has_failed_over(admin: Admin, tmp_path: Path) -> None:
+    source = Node(str(tmp_path / "source")).start()
+    try:
+        for topic in "-a.b", "-a-b":
+            admin.run(f"topics -b {source.address} --command-config /dev/null --create --topic={topic}")
+        (admin.home / "link").write_text(f"bootstrap.servers={source.address}")
+        admin.run("cluster-mirrors --create --mirror=-east.1 --mirror-config link")
+        admin.run("cluster-mirrors --start --mirror=-east.1 --topics=-a.*")
+        said = admin.run("cluster-mirrors --stop --now --mirror=-east.1 --topics=-a.b")
+        (advice,) = re.findall("(?m)vltava cluster-mirrors .*", said)
+        assert admin.paste(advice).returncode == 0, advice
+
+        write = f"console-producer -b {source.address} --command-config /dev/null --topic="
+        assert [admin.attempt(write + topic, given="tea").returncode for topic in ("-a.b", "-a-b")] == [1, 0]
+    finally:
+        source.end()
+
+
+def test_advice_lets_each_table_be_captured_and_repairs_only_its_own(admin: Admin, tmp_path: Path) -> None:
+    with Postgres(tmp_path / "log") as server, running_dev(tmp_path) as node:
+        capture = Capture(node, database := Database(server, "shop"))
+        database.prepare()
+        tables = ['"' + name.replace('"', '""') + '"' for name in NAMES]
+        for number, table in enumerate(tables):
+            database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY)", f"INSERT INTO {table} VALUES ({number})")
+        refused = capture.create(code=FAILED)
+        database.sql(*re.findall("(?m)^ *((?:GRANT|ALTER PUBLICATION) .*)", refused))
+        capture.create()
+
+        def topics() -> set[str]:
+            return {it for it in topics_at(node.address) if it.startswith("shop.public.") and it != database.topic()}
+
+        def pieces_of_advice() -> set[str]:
+            return set(re.findall("`(vltava captures [^\n]*--repair --tables .*)`", capture.command(code=None)))
+
+        until("all are captured", lambda: [len(committed_records(node.address, it)) for it in topics()] == [1] * len(tables))
+        capture.tool("topics", "--delete", "--topic", ",".join(map(re.escape, topics())))
+        database.sql(*(f"UPDATE {table} SET id = id" for table in tables))
+        until("each table has its advice", lambda: len(pieces_of_advice()) == len(tables))
+        for repaired, advice in enumerate(sorted(pieces_of_advice()), 1):
+            done = admin.paste(f"unset VLTAVA_PROFILE; {advice} -b {node.address} --execute")
+            until(f"{advice} has repaired one table: {done}", lambda count=repaired: len(topics()) == count)
 
 
 def test_users_and_quotas_are_listed_and_exported(admin: Admin) -> None:
