@@ -3,7 +3,8 @@
 use super::given::Given;
 use vltava_protocol::java::Pattern;
 
-/// Regular expressions as Debezium reads them: each must match a whole name, in any case.
+/// Regular expressions as Debezium reads them: each must match a whole name, in any case. Here a
+/// dot also matches a line break, so that `.*` leaves no name out.
 #[derive(Default)]
 pub(crate) struct Patterns(Vec<Expression>);
 
@@ -33,7 +34,7 @@ impl Patterns {
         let expressions = list.split(',').map(str::trim).filter(|it| !it.is_empty());
         let parse_one = |expression: &str| {
             let text = expression.replace('\0', ",");
-            Some(Expression { pattern: Pattern::new(&format!("(?i){text}"))?, text })
+            Some(Expression { pattern: Pattern::new(&format!("(?is){text}"))?, text })
         };
         expressions.map(parse_one).collect::<Option<_>>().map(Self)
     }
