@@ -243,6 +243,11 @@ impl Lifecycle {
             // The controller has answered a heartbeat.
             Event::Heard(Ok(status)) => self.on_heartbeat_response(status, now, &mut effects),
             Event::Registered(Err(code)) | Event::Heard(Err(code)) => {
+                // Before it has read the metadata, a broker cannot know that the controllers which
+                // registered it had another history, and have been recovered since.
+                if self.state == State::Starting && code == ErrorCode::StaleBrokerEpoch {
+                    self.registered = false;
+                }
                 self.on_failure(Some(code), now)
             }
             Event::Unanswered => self.on_failure(None, now),
