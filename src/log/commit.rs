@@ -49,8 +49,8 @@ impl Log {
         // If the indexes or the aborted transactions cannot be written now, memory and disk no
         // longer agree, so the log is marked as unusable.
         let published = self.publish_batches(position);
-        if published.is_err() {
-            self.fail();
+        if let Err(error) = &published {
+            self.fail_after(error);
         }
 
         // `flush.ms` counts from the first unsynced record, and `flush.messages` counts offsets.
@@ -134,8 +134,9 @@ impl Log {
         if restored.is_ok() && (is_disk_full(&error) || is_too_large(&error)) {
             return Ok(Err(error));
         }
-        self.fail();
-        Err(self.append_error(error))
+        let error = self.append_error(error);
+        self.fail_after(&error);
+        Err(error)
     }
 
     /// Preallocates the rest of the active segment if the topic sets `preallocate`, once for each segment.

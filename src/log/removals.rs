@@ -299,7 +299,7 @@ impl Log {
         if self.view.removals.get() == before {
             return Ok(());
         }
-        self.store_removals().inspect_err(|_| self.fail())
+        self.store_removals().inspect_err(|error| self.fail_after(error))
     }
 
     /// Stores that the start is explained only up to `offset`. With the start itself, no records are missing.
@@ -334,8 +334,8 @@ impl Log {
         let [complete_from, compacted_to, from, to] = self.view.removals.get();
         if complete_from.max(compacted_to) > end {
             self.view.removals.set([complete_from.min(end), compacted_to.min(end), from, to]);
-            if self.store_removals().is_err() {
-                self.fail();
+            if let Err(error) = self.store_removals() {
+                self.fail_after(&error);
             }
         }
     }

@@ -120,8 +120,8 @@ impl Log {
 
         let exchanged = self.exchange(replacement, index, now);
         self.replacing = false;
-        if exchanged.is_err() {
-            self.fail();
+        if let Err(error) = &exchanged {
+            self.fail_after(error);
         }
         exchanged.map(|()| true)
     }

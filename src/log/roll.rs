@@ -96,7 +96,7 @@ impl Log {
             segments.pop();
             // The old segment is removed only after the new one exists, because appends need a segment at all times.
             if let Err(error) = self.delete_segments(std::slice::from_ref(&old), now) {
-                self.fail();
+                self.fail_after(&error);
                 return Err(error);
             }
         }
@@ -120,8 +120,10 @@ impl Log {
         }
 
         let created = Segment::create(&self.place, end);
-        if created.is_err() && self.remove_unfinished_segment(end).is_err() {
-            self.fail();
+        if created.is_err()
+            && let Err(error) = self.remove_unfinished_segment(end)
+        {
+            self.fail_after(&error.into());
         }
         self.continue_in(created?, self.view.segments().to_vec(), now);
         Ok(())
@@ -148,8 +150,10 @@ impl Log {
     fn create_segment(&mut self, base: Offset) -> Result<Arc<Segment>, Error> {
         let created = Segment::create(&self.place, base)
             .and_then(|segment| self.take_snapshot(base).map(|()| segment));
-        if created.is_err() && self.remove_unfinished_segment(base).is_err() {
-            self.fail();
+        if created.is_err()
+            && let Err(error) = self.remove_unfinished_segment(base)
+        {
+            self.fail_after(&error.into());
         }
         created
     }

@@ -108,8 +108,8 @@ impl Log {
             .and_then(|()| cut_segment(&last, size, offset, newest, was_synced))
             // Adapt the rest: the recovery point, the epochs and the producers.
             .and_then(|()| self.reload(offset, producers));
-        if truncated.is_err() {
-            self.fail();
+        if let Err(error) = &truncated {
+            self.fail_after(error);
         }
         self.assert_invariants();
         truncated.map(|()| true)
@@ -197,9 +197,9 @@ impl Log {
         }
 
         let begun = self.begin_at(beginning, now);
-        if begun.is_err() {
+        if let Err(error) = &begun {
             // Fail the log: the old segments may be gone without a new one having been created.
-            self.fail();
+            self.fail_after(error);
         }
         self.assert_invariants();
         begun?;

@@ -146,6 +146,8 @@ pub struct Log {
     pub(super) kept_master: Option<Arc<str>>,
     /// Set after an error with an unknown effect on the disk: the log can then be read, but not written.
     failed: bool,
+    /// Whether that error was a shortage of space, descriptors or memory, which says nothing against the log.
+    has_run_short: bool,
 }
 
 impl Log {
@@ -213,6 +215,7 @@ impl Log {
             is_locked: false,
             kept_master: None,
             failed: false,
+            has_run_short: false,
         };
         // By this much earlier than `segment.ms` the active segment is rolled.
         log.active.jitter_ms = log.jitter();
@@ -394,6 +397,18 @@ impl Log {
     /// Whether an error has made the log unusable. Opening it again recovers it.
     pub const fn is_failed(&self) -> bool {
         self.failed
+    }
+
+    /// Whether the log has failed only for a shortage of space, descriptors or memory.
+    pub const fn has_run_short(&self) -> bool {
+        self.has_run_short
+    }
+
+    /// Makes the log unusable after `error` has left a change half done.
+    pub(super) fn fail_after(&mut self, error: &Error) {
+        tracing::warn!(partition = %self.topic_partition, %error, "a change of the log is half done: opening it again");
+        self.has_run_short = error.is_shortage();
+        self.fail();
     }
 
     /// Makes the log unusable. Also for the caller of a [`crate::flush::FlushTask`] that has failed.

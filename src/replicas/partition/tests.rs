@@ -49,6 +49,7 @@ mod moves;
 mod old_records;
 mod past;
 mod removed;
+mod shortage;
 mod sole_copy;
 mod unsynced;
 

@@ -106,9 +106,21 @@ impl PartitionActor {
     /// Ends this actor as failed. Waiting callers notice it by their closed channels, and answer
     /// `NOT_LEADER_OR_FOLLOWER`. A producer then retries its batches, and idempotence prevents duplicates.
     pub(in crate::partition) fn fail(&mut self, ctx: &mut Context<Self>) {
+        let has_run_short = matches!(&self.state, State::Open(log) if log.has_run_short());
+        self.end_for_reopening(has_run_short, ctx);
+    }
+
+    /// Ends this actor, so that the next one opens the log again. Too many failures take the
+    /// replica offline until the node restarts, so a shortage, which passes, does not count.
+    pub(super) fn end_for_reopening(&mut self, is_shortage: bool, ctx: &mut Context<Self>) {
         self.spec.replica.set_open(false);
         self.spec.table.count_log_failure();
-        self.watch.fail();
+        if is_shortage {
+            self.spec.replica.note_failed_write();
+            self.watch.move_on();
+        } else {
+            self.watch.fail();
+        }
         ctx.stop();
     }
 }

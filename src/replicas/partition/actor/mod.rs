@@ -490,7 +490,7 @@ impl PartitionActor {
             }
             Ok(Err(error)) => {
                 tracing::error!(partition = %actor.spec.replica.name, %error, "work on the log failed: reopening it");
-                actor.fail(ctx);
+                actor.end_for_reopening(error.is_shortage(), ctx);
             }
             // `work` has panicked, and the log is gone with it.
             Err(_) => actor.fail(ctx),
