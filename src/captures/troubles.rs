@@ -39,6 +39,11 @@ impl Troubles {
         }
     }
 
+    /// Notes that a table has been read in one piece. The reason stays for the rows that were left out.
+    pub(crate) fn note_whole(&mut self, oid: Oid) {
+        self.put_off.remove(&oid);
+    }
+
     /// Whether the snapshot of a table waits for somebody to remove its trouble.
     pub(crate) fn is_stuck(&self, oid: Oid) -> bool {
         self.put_off.contains_key(&oid) && self.reasons.contains_key(&oid)

@@ -130,9 +130,34 @@ def test_rows_that_cannot_be_written_hold_up_nothing_else(capture: Capture) -> N
     until("the condition ends", lambda: not capture.conditions())
 
 
-def test_a_topic_that_is_no_copy_loses_a_change_only_in_a_repair(capture: Capture) -> None:
+def test_a_topic_that_is_no_copy_holds_up_nothing_else(capture: Capture) -> None:
     database = capture.database
-    capture.create("--format", "json", "--set", "topic.creation.default.cleanup.policy=delete")
+    database.sql(NOTES, "CREATE TABLE visits (id int, text text)", "CREATE TABLE calls (id int, text text)")
+    database.sql("INSERT INTO calls VALUES (1, repeat('x', 2000000)), (2, 'short')")
+    for table in "notes", "visits", "calls":
+        database.publish(table)
+    history = ["--set", "topic.creation.default.cleanup.policy=delete", "--set", "repair.automatically=false"]
+    capture.create("--format", "json", *history)
+    capture.until_phase("streaming")
+
+    for table in "notes", "visits":
+        database.sql(f"INSERT INTO {table} VALUES (1, repeat('x', 2000000)), (2, 'short')")
+    database.sql("INSERT INTO orders VALUES (3, 'cocoa', 1)")
+    capture.until_equal()
+    for table in "notes", "visits", "calls":
+        assert [value["after"]["id"] for _, value in capture.records(table)] == [2]
+        reason = f"public.{table} lacks rows, because a row is too large for its topic"
+        until(f"{table} is named", lambda: any(reason in it for it in capture.report()["differences"]))
+
+    database.sql("DELETE FROM notes WHERE id = 1")
+    capture.command("--repair", "--execute")
+    until("the condition ends", lambda: not capture.conditions())
+
+
+def test_without_tolerance_a_topic_that_is_no_copy_loses_a_change_only_in_a_repair(capture: Capture) -> None:
+    database = capture.database
+    history = ["--set", "topic.creation.default.cleanup.policy=delete", "--set", "errors.tolerance=none"]
+    capture.create("--format", "json", *history)
     capture.until_equal()
     database.sql("UPDATE orders SET item = repeat('x', 2000000) WHERE id = 1", "UPDATE orders SET item = 'milk'")
     until_failure(capture, "public.orders cannot be written: a row is too large")

@@ -402,6 +402,7 @@ impl Session<'_> {
         let oid = target.layout.table.oid;
         self.flush(Commit::Now).await;
         self.database.start(&select).await?;
+        self.job.troubles.lock().reasons.remove(&oid);
 
         // Each row waits for the next, which tells that it is not the last.
         let mut waiting = self.next_row(&target).await?;
@@ -415,17 +416,17 @@ impl Session<'_> {
             }
             source.snapshot = Some(self.place(oid, is_first, false).await);
             is_first = false;
-            self.write_measured(&mut target, Operation::Read(&row), &source).await?;
+            self.write_row_of_whole(&mut target, &row, &source).await?;
             self.make_room(Commit::NotYet).await;
         }
 
         let (_, until) = self.mark_and_commit().await?;
         if let Some(row) = waiting {
             source.snapshot = Some(self.place(oid, is_first, true).await);
-            self.write_measured(&mut target, Operation::Read(&row), &source).await?;
+            self.write_row_of_whole(&mut target, &row, &source).await?;
         }
         self.history.read_at = source.lsn;
-        self.job.troubles.lock().note_reading(oid, true);
+        self.job.troubles.lock().note_whole(oid);
         self.position.written = self.position.written.max(until);
         self.tables.change(oid).copy = Some(WholeCopy { seen, until });
         self.end_reading(oid);

@@ -1,9 +1,10 @@
 //! Keeps the trouble of one table from holding up the others.
 //!
-//! A row that cannot be written is left out if nothing is lost for good by that: its topic is a copy,
-//! which a repair makes equal again, or its table has yet to be read. The table is then in doubt, and
-//! the report says why. In any other topic each change counts. There the capture waits, until the
-//! trouble is removed or an operator orders a repair.
+//! A row that cannot be written is left out. Its table is then in doubt, and the report says why.
+//!
+//! With `errors.tolerance=none`, that is done only if nothing is lost for good: the topic is a copy,
+//! which a repair makes equal again, or the table has yet to be read. Otherwise the capture waits,
+//! until the trouble is removed or an operator orders a repair.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::doubts::Doubt;
 use crate::events::envelope::{Operation, Source};
 use crate::failure::{Failure, Result};
 use crate::postgres::Oid;
-use crate::postgres::wire::Cell;
+use crate::postgres::listing::Published;
+use crate::postgres::wire::{Cell, Row};
 use crate::sender::TOO_LARGE;
 use crate::settings::Snapshots;
 use vltava_protocol::text::OnOneLine;
@@ -80,7 +82,7 @@ impl Session<'_> {
     }
 
     /// Leaves out the stream's change of a table, which cannot be written for the reason `why`. Fails
-    /// if that would lose the change for good.
+    /// if that would lose the change for good, and the settings forbid that.
     pub(super) fn leave_change_out(&mut self, oid: Oid, why: String) -> Result<()> {
         self.inherited_records = 0;
         let relation = self.relation(oid)?;
@@ -99,7 +101,7 @@ impl Session<'_> {
             if !is_unread {
                 self.tables.begin_snapshot(oid, false);
             }
-        } else if is_ordered || self.destination.is_copy(&topic) {
+        } else if self.options.tolerates_errors || is_ordered || self.destination.is_copy(&topic) {
             self.tables.doubt(oid, Doubt::MissedChanges);
         } else {
             let repair = self.job.repair_command().option("--tables", &name);
@@ -108,8 +110,22 @@ impl Session<'_> {
                 "{name} cannot be written: {why}. Or let `{repair}` leave the change out"
             )));
         }
-        self.job.troubles.lock().reasons.insert(oid, why);
+        self.note_reason(oid, why);
         Ok(())
+    }
+
+    /// Notes why a table lacks rows. The log keeps that after a repair has ended the report.
+    fn note_reason(&self, oid: Oid, why: String) {
+        let before = self.job.troubles.lock().reasons.insert(oid, why.clone());
+        if before.is_none() {
+            let table = self.tables.listed.get(&oid).map(Published::full_name);
+            tracing::warn!(
+                capture = self.job.name,
+                table,
+                reason = why,
+                "the capture leaves out rows that it cannot write"
+            );
+        }
     }
 
     /// Whether an operator has ordered a repair of the table `name` after the stream's transaction.
@@ -129,7 +145,24 @@ impl Session<'_> {
             ends.clear();
         }
         self.tables.doubt(oid, Doubt::MissedChanges);
-        self.job.troubles.lock().reasons.insert(oid, why);
+        self.note_reason(oid, why);
+    }
+
+    /// Writes a `row` of a table that is read in one piece. That happens only once, so a row that is
+    /// left out is lost for good.
+    pub(super) async fn write_row_of_whole(
+        &mut self,
+        target: &mut Rc<Target>,
+        row: &Row,
+        source: &Source,
+    ) -> Result<()> {
+        match self.write_measured(target, Operation::Read(row), source).await {
+            Err(Failure::Table(why)) if self.options.tolerates_errors => {
+                self.leave_row_out(target.layout.table.oid, why);
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
     }
 
     /// A line for the report about each table that is in trouble.

@@ -52,13 +52,12 @@ const IGNORED: [&str; 40] = [
 ];
 
 /// The settings that are supported with one value only.
-const FIXED: [(&str, &str); 9] = [
+const FIXED: [(&str, &str); 8] = [
     ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
     ("plugin.name", "pgoutput"),
     ("provide.transaction.metadata", "false"),
     ("slot.drop.on.stop", "false"),
     ("skip.messages.without.change", "false"),
-    ("errors.tolerance", "none"),
     ("header.converter", "org.apache.kafka.connect.storage.SimpleHeaderConverter"),
     ("topic.naming.strategy", "io.debezium.schema.SchemaTopicNamingStrategy"),
     ("unavailable.value.placeholder", crate::values::PLACEHOLDER),

@@ -48,6 +48,8 @@ pub(crate) struct Options {
     pub(crate) snapshots: Snapshots,
     /// Whether a table is read again as soon as its topic may differ from it.
     pub(crate) repairs_by_itself: bool,
+    /// Whether a change that cannot be written is left out even of a topic that is no copy.
+    pub(crate) tolerates_errors: bool,
     /// The time between two scheduled checks; `None` if there are none.
     pub(crate) check_interval_ms: Option<Millis>,
     /// Whether the first of them is due at once, and not only after that time.
@@ -127,6 +129,7 @@ impl Options {
                 ],
             ),
             repairs_by_itself,
+            tolerates_errors: given.choice("errors.tolerance", &[("all", true), ("none", false)]),
             checks_at_once: given.has(CHECK_INTERVAL),
             check_interval_ms: read_check_interval(given, repairs_by_itself),
             checked_rows_per_second: given
