@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::alphabet::{Alphabet, Translation};
-use super::connection::Connection;
+use super::connection::{Connection, SILENCE_MAX};
 use super::login::{self, Purpose};
 use super::pgoutput::{self, Change, Event};
 use super::wire::{Cell, Fields, MESSAGE_BYTES_MAX, frame};
@@ -61,6 +61,44 @@ fn query_failure(answer: &[u8]) -> String {
 /// Decodes what the plug-in has written.
 fn decode(output: &[u8]) -> Result<Event> {
     pgoutput::decode(Fields([&b"w"[..], &[0; 24], output].concat().into()), None)
+}
+
+/// The text that a client sends after its first message, of which a proxy may drop the parameters.
+fn sent_after_first_message(purpose: Purpose) -> String {
+    actix_rt::System::new().block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port().to_string();
+        let options = options(&[("database.hostname", "127.0.0.1"), ("database.port", &port)]);
+        let client = async { drop(login::open(&options.database, purpose, "test").await.unwrap()) };
+        let server = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(&welcome()).await.unwrap();
+            let first_bytes = socket.read_u32().await.unwrap() as usize - size_of::<u32>();
+            let mut sent = Vec::new();
+            socket.read_to_end(&mut sent).await.unwrap();
+            String::from_utf8_lossy(&sent[first_bytes..]).into_owned()
+        };
+        tokio::join!(client, server).1
+    })
+}
+
+#[test]
+fn the_forms_of_values_are_set_even_behind_a_proxy_that_drops_parameters() {
+    for purpose in [Purpose::Queries, Purpose::Replication] {
+        let sent = sent_after_first_message(purpose);
+        for setting in ["'IntervalStyle', 'iso_8601'", "'TimeZone', 'UTC'", "'bytea_output', 'hex'"]
+        {
+            assert!(sent.contains(setting), "{sent}");
+        }
+    }
+}
+
+#[test]
+fn a_busy_server_is_told_to_answer_before_the_capture_gives_it_up() {
+    let sent = sent_after_first_message(Purpose::Replication);
+    let (_, rest) = sent.split_once("'wal_sender_timeout', '").expect("the timeout is set");
+    let seconds: u64 = rest.split_once("s'").unwrap().0.parse().unwrap();
+    assert!((1..SILENCE_MAX.as_secs()).contains(&seconds));
 }
 
 #[test]

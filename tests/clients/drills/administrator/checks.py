@@ -44,6 +44,15 @@ def check_no_standby(world: World) -> None:
         raise Finding("the capture passes for a synchronous standby", str(reports))
 
 
+def check_failover(world: World) -> None:
+    """Before PostgreSQL 17, a slot has no such property."""
+    query = f"SELECT to_jsonb(slot) ->> 'failover' FROM pg_replication_slots slot WHERE slot_name = '{SLOT}'"
+    if found := world.session.run(query):
+        wanted = [status["settings"]["slot.failover"] for status in world.brokers.listing("captures")]
+        if wanted != [found]:
+            raise Finding("the slot does not follow slot.failover", f"it has {found}, and the capture {wanted}")
+
+
 def is_named(difference: Difference, reports: Reports) -> bool:
     table = difference.table
     return bool(reports.about(table) or (difference.is_in_iceberg and reports.about_iceberg(table)))
@@ -162,6 +171,7 @@ def calm(world: World) -> None:
         tables = judge(world) if is_running else []
         if tables is not None:
             mend(world, tables)
+    world.patiently(lambda: check_failover(world))
 
 
 def check_start(world: World) -> None:

@@ -66,6 +66,15 @@ def repair_table(scene: Scene) -> None:
 
 
 @act(Reach.HARMLESS)
+def switch_failover(scene: Scene) -> None:
+    """The database has got a standby, or has lost its last one."""
+    scene.needs_version(17)
+    if scene.world.application.avoided:
+        raise Unfit
+    scene.world.brokers.order("--alter", f"--set=slot.failover={scene.dice.choice(['true', 'false', 'false'])}")
+
+
+@act(Reach.HARMLESS)
 def pause_capture(scene: Scene) -> None:
     """Before a deployment. It is resumed after the other acts."""
     scene.world.brokers.order("--pause")
