@@ -276,14 +276,14 @@ def test_a_plan_prints_the_sql_that_is_missing(capture: Capture, database: Datab
 
 
 def delete_topic_and_change_rows(capture: Capture) -> None:
-    """Returns when the capture has stopped for that."""
+    """Returns when the capture has reported that."""
     database = capture.database
     capture.until_equal()
     capture.tool("topics", "--delete", "--topic", database.topic())
     until("the topic is gone", lambda: database.topic() not in topics_at(capture.node.address))
     database.sql("INSERT INTO orders VALUES (3, 'cocoa', 1)", "DELETE FROM orders WHERE id = 2")
-    capture.until_phase("stopped")
-    assert f"the topic {database.topic()} was deleted" in capture.command(code=FAILED)
+    until("it is reported", lambda: f"the topic {database.topic()} was deleted" in capture.command(code=None))
+    capture.command(code=FAILED)
     assert database.topic() not in topics_at(capture.node.address)
 
 
@@ -303,10 +303,27 @@ def test_advice_keeps_the_name_of_a_table(capture: Capture, database: Database) 
     until("advice is given", lambda: "--repair --tables 'public.orders$archive'`" in capture.command(code=None))
 
 
-def test_a_capture_goes_on_when_undo_brings_its_topic_back(capture: Capture, database: Database) -> None:
-    capture.create("--iceberg")
+def test_a_deleted_topic_holds_up_no_other_table(capture: Capture, database: Database) -> None:
+    database.sql("CREATE TABLE notes (id int PRIMARY KEY)")
+    database.publish("notes")
+    capture.create("--format", "json")
+    delete_topic_and_change_rows(capture)
+    database.sql("INSERT INTO notes VALUES (1)")
+    capture.until_equal("notes")
+    assert database.topic() not in topics_at(capture.node.address)
+
+    capture.tool("undo", database.topic(), "--execute")
+    capture.until_equal()
+    until("the condition ends", lambda: not capture.conditions())
+
+
+def test_without_tolerance_a_capture_waits_until_undo_brings_its_topic_back(
+    capture: Capture, database: Database
+) -> None:
+    capture.create("--iceberg", "--set", "errors.tolerance=none")
     capture.until_lake_equal()
     delete_topic_and_change_rows(capture)
+    capture.until_phase("stopped")
     capture.tool("undo", database.topic(), "--execute")
     capture.until_equal()
     assert capture.operations() == [("r", 1), ("r", 2), ("c", 3), ("d", 2), ("tombstone", 2)]

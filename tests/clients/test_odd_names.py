@@ -242,7 +242,7 @@ def test_advice_lets_each_table_be_captured_and_repairs_only_its_own(admin: Admi
             database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY)", f"INSERT INTO {table} VALUES ({number})")
         refused = capture.create(code=FAILED)
         database.sql(*re.findall("(?m)^ *((?:GRANT|ALTER PUBLICATION) .*)", refused))
-        capture.create()
+        capture.create("--set", "errors.tolerance=none")
 
         def topics() -> set[str]:
             return {it for it in topics_at(node.address) if it.startswith("shop.public.") and it != database.topic()}

@@ -62,6 +62,7 @@ impl Session<'_> {
             // A repair is not begun again, or a table whose doubts return would never be through.
             let is_possible = !mismatch.flaw.is_some_and(Flaw::bars_repair)
                 && self.tables.can_read_again(self.options, oid)
+                && !self.awaits_operator(oid, &mismatch.topic)
                 && !self.tables.progress(oid).is_some_and(|progress| progress.is_repair);
 
             if is_wanted && is_possible && self.upkeep.pace.try_begin(oid, self.job.now()) {
@@ -70,6 +71,14 @@ impl Session<'_> {
                 self.tables.mend(oid);
             }
         }
+    }
+
+    /// Whether only an operator has a table read into its `topic` again: that is deleted, or has
+    /// records without keys. The notes forget the latter when a topic is deleted and brought back.
+    fn awaits_operator(&self, oid: Oid, topic: &str) -> bool {
+        let binding = self.tables.get(oid).and_then(|state| state.topic.as_ref());
+        let binding = binding.filter(|binding| binding.name == topic);
+        binding.is_some_and(|binding| !binding.keyed || self.destination.topic(topic).is_none())
     }
 
     /// Whether the capture repairs a table for a `doubt` by itself.

@@ -164,7 +164,9 @@ impl Session<'_> {
             Some(topic) => topic,
             // A new topic would lack the earlier rows, and would stand in the way of an undo.
             None if is_bound => {
-                return Err(Failure::Gap(format!(
+                let failure =
+                    if self.options.tolerates_errors { Failure::Table } else { Failure::Gap };
+                return Err(failure(format!(
                     "the topic {name} was deleted. Bring it back with `vltava undo`, exclude its table, \
                      or have it written again with `{}`",
                     self.job.repair_command_for(&table.full_name())
