@@ -144,10 +144,11 @@ def test_a_topic_that_is_no_copy_holds_up_nothing_else(capture: Capture) -> None
         database.sql(f"INSERT INTO {table} VALUES (1, repeat('x', 2000000)), (2, 'short')")
     database.sql("INSERT INTO orders VALUES (3, 'cocoa', 1)")
     capture.until_equal()
-    for table in "notes", "visits", "calls":
+    tables = "notes", "visits", "calls"
+    for table in tables:
         assert [value["after"]["id"] for _, value in capture.records(table)] == [2]
-        reason = f"public.{table} lacks rows, because a row is too large for its topic"
-        until(f"{table} is named", lambda: any(reason in it for it in capture.report()["differences"]))
+    reasons = [f"public.{table} lacks rows, because a row is too large for its topic" for table in tables]
+    until("each table is named", lambda: all(it in str(capture.report()["differences"]) for it in reasons))
 
     database.sql("DELETE FROM notes WHERE id = 1")
     capture.command("--repair", "--execute")
