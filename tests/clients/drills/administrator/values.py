@@ -10,6 +10,9 @@ from typing import Any, NamedTuple
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # A longer value is compared by its MD5.
 SHORT_BYTES = 100
+# The manual: "An infinite date or timestamp becomes a particular number, as with Debezium."
+INFINITE_DAYS = {2_146_033_979: "infinity", -2_147_472_691: "-infinity"}
+INFINITE_MICROSECONDS = {2**63 - 1: "infinity", -(2**63): "-infinity"}
 
 
 def number(value: Any) -> Decimal | str:
@@ -33,13 +36,13 @@ def binary(value: str | bytes) -> str:
 
 def day(value: int | str | date) -> date | str:
     if isinstance(value, int):
-        return EPOCH.date() + timedelta(days=value)
+        return INFINITE_DAYS.get(value) or EPOCH.date() + timedelta(days=value)
     return date.fromisoformat(value) if isinstance(value, str) and value[0].isdigit() else value
 
 
 def moment(value: int | str | datetime) -> datetime | str:
     if isinstance(value, int):
-        return EPOCH + timedelta(microseconds=value)
+        return INFINITE_MICROSECONDS.get(value) or EPOCH + timedelta(microseconds=value)
     if isinstance(value, str) and not value[0].isdigit():
         return value
     parsed = datetime.fromisoformat(value) if isinstance(value, str) else value
