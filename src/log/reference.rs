@@ -7,7 +7,8 @@
 //!
 //! The header is that of the real batch, with the length and the crc of these bytes, and with the codec 6. So a log
 //! treats a reference as any batch. Kafka has no such codec: no producer can write a reference, and a program that does
-//! not know this form refuses it. `docs/run/diskless.md` has the format, which never changes within a version.
+//! not know this form refuses it. `docs/reference/operating-rules.md` has the format, which never
+//! changes within a version.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
