@@ -155,6 +155,32 @@ def test_a_topic_that_is_no_copy_holds_up_nothing_else(capture: Capture) -> None
     until("the condition ends", lambda: not capture.conditions())
 
 
+@pytest.mark.parametrize("loses_slot", [False, True])
+def test_a_repair_adds_no_doubt_to_a_table_without_a_key(capture: Capture, loses_slot: bool) -> None:
+    database = capture.database
+    database.sql("CREATE TABLE visits (id int)", "INSERT INTO visits VALUES (1)")
+    database.publish("visits")
+    capture.create("--format", "json")
+    capture.until_phase("streaming")
+    capture.command("--pause")
+    if loses_slot:
+        is_idle = f"SELECT NOT active FROM pg_replication_slots WHERE slot_name = '{database.slot}'"
+        until("the slot is free", lambda: database.sql(is_idle) == "t")
+        database.sql(f"SELECT pg_drop_replication_slot('{database.slot}')")
+    capture.command("--repair", "--execute")
+    capture.command("--resume")
+    capture.until_phase("streaming")
+
+    database.sql("INSERT INTO visits VALUES (2)")
+    until("the row is written", lambda: len(capture.records("visits")) == 2)
+    # A new session reports what is stored.
+    capture.command("--pause")
+    capture.command("--resume")
+    capture.until_phase("streaming")
+    missed = ["public.visits may have had changes that the capture has missed"]
+    assert capture.report()["differences"] == (missed if loses_slot else [])
+
+
 def test_without_tolerance_a_topic_that_is_no_copy_loses_a_change_only_in_a_repair(capture: Capture) -> None:
     database = capture.database
     history = ["--set", "topic.creation.default.cleanup.policy=delete", "--set", "errors.tolerance=none"]

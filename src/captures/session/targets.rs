@@ -182,7 +182,10 @@ impl Session<'_> {
         let former_ids = undo::former_ids(&self.job.context.image(), name, topic.id);
         self.tables.follow_restore(table.oid, &former_ids, topic.id);
 
-        let has_records = is_first && self.has_records(name, topic).await?;
+        // A repair does not read a table without a key, which so goes on after the capture's own records.
+        let notes = self.tables.notes.topics().get(name);
+        let is_own_history = notes.is_some_and(|notes| notes.id == topic.id && !notes.keyed);
+        let has_records = is_first && !is_own_history && self.has_records(name, topic).await?;
         let binding = Binding::of(layout, topic.id);
         self.tables.note_topic((&table.schema, &table.name), &binding);
         self.tables.bind(table.oid, binding, has_records);

@@ -37,6 +37,12 @@ def goes_on(world: World, may_stand: bool, rule: str) -> bool:
     return world.patiently(check)
 
 
+def read_last_snapshot(world: World) -> None:
+    """The capture reports the end of a snapshot before it commits the last rows. A new row comes after these."""
+    goes_on(world, may_stand=False, rule="the capture stands still in silence")
+    world.patiently(world.topics.read_on)
+
+
 def check_no_standby(world: World) -> None:
     query = f"""SELECT 1 FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid
         WHERE slot_name = '{SLOT}' AND sync_state IN ('sync', 'quorum')"""
@@ -137,6 +143,7 @@ def mend(world: World, tables: list[str]) -> None:
     for table in world.reports().iceberg_tables.values():
         if any(problem["code"] == "table-differs" for problem in table["problems"]):
             world.brokers.tool("tables", "--dismiss", table["name"], "--execute")
+    read_last_snapshot(world)
     for name in filter(world.plan.chooses, read_publication(world.session)):
         topic = world.topics.of_table[name]
         if topic.has_keys and (name in tables or not tables):
@@ -185,6 +192,7 @@ def check_start(world: World) -> None:
 
     with world.application.paused():
         wrong = {difference.table for difference in world.patiently(check)}
+    read_last_snapshot(world)
     reports = world.reports()
     topics = world.topics.of_table.items()
     world.quiet = {name: it.reads for name, it in topics if name not in wrong and not reports.doubts(name)}

@@ -18,6 +18,8 @@ from support.connect import Connect
 STATEMENT = re.compile(r"\b(?:ALTER|CREATE|DROP|GRANT|SELECT) [^;\n]*;")
 # One statement may reveal the need for the next.
 ATTEMPTS = 4
+# The advice for a key that deletions would not tell, in a table that cannot log whole rows.
+OTHER_KEY = "Choose the columns of its replica identity with message.key.columns"
 
 
 def run_printed_sql(world: World, text: str) -> list[str]:
@@ -78,7 +80,10 @@ def create_capture(world: World) -> None:
     world.patiently(check_cluster)
     command = creation(world)
     with world.application.paused():
-        follow_advice(world, *command)
+        # The manual: with "a generated column on PostgreSQL 18, the database would refuse all updates".
+        if OTHER_KEY in follow_advice(world, *command).text:
+            command = [word for word in command if "message.key.columns" not in str(word)]
+            follow_advice(world, *command)
     said = world.brokers.order(*command)
     if "Created the capture" not in said.text:
         raise Finding("the capture is refused without SQL that helps", said.text)
