@@ -25,6 +25,7 @@ SETTINGS: dict[str, Any] = {
     "undo.window.ms": 21_600_000,
     **{f"transaction.state.log.{key}": 1 for key in ("replication.factor", "min.isr", "num.partitions")},
 }
+FOR_EVER = {"retention.ms": "-1"}
 QUEUE = {"errors.deadletterqueue.group.enable": "true"}
 # 2026-01-31 at 12:00 in UTC.
 NOON_MS, HOUR_MS = 1_769_860_800_000, 3_600_000
@@ -167,7 +168,7 @@ def test_a_search_finds_what_the_list_shows(site: Site, page: Browser) -> None:
 
 
 def test_a_link_with_a_time_shows_the_same_records_in_another_zone(site: Site, page: Browser) -> None:
-    site.admin.create("hours")
+    site.admin.create("hours", 1, FOR_EVER)
     with site.producer("hours") as producer:
         for hour in range(-12, 3):
             producer.produce("hours", f"{12 + hour} UTC", timestamp=NOON_MS + hour * HOUR_MS)
@@ -184,7 +185,7 @@ def test_a_link_with_a_time_shows_the_same_records_in_another_zone(site: Site, p
 
 
 def test_the_notice_after_older_leads_to_the_missing_records(site: Site, page: Browser) -> None:
-    site.admin.create("uneven", 2)
+    site.admin.create("uneven", 2, FOR_EVER)
     with site.producer("uneven") as producer:
         producer.produce("uneven", "quiet", partition=0, timestamp=NOON_MS - HOUR_MS)
         for number in range(60):
@@ -212,7 +213,8 @@ def test_an_export_is_written_back_by_the_console_producer(site: Site, page: Bro
     file = tmp_path / "exported.jsonl"
     until("the file is saved", lambda: file.exists() and file.stat().st_size)
     site.admin.create("imported")
-    site.tools.run("console-producer --topic imported --json", file.read_text())
+    registry = f"schema.registry.url=http://admin:admin@127.0.0.1:{site.registry_port}"
+    site.tools.run(f"console-producer --topic imported --json --reader-property {registry}", file.read_text())
 
     def stored(topic: str) -> list[Any]:
         listed = site.console("admin").ok("POST", "/api/messages", {"topic": topic, "from": "oldest"})["records"]
@@ -255,7 +257,8 @@ def test_a_reset_ignores_no_field_and_drops_its_preview_when_one_changes(site: S
     page.button("Reset offsets").click()
     assert "typed-0\t1\t3" in page.preview("Reset", to="latest")
     page.screenshot("reset")
-    page.fill(to="earliest")
+    # Selenium's own way to choose an option sends fewer events than a keyboard does.
+    page.find("dialog [name=to]").send_keys("earliest")
     assert page.text("dialog [role=status]") == ""
     assert "typed-0\t1\t0" in page.preview("Reset")
 
