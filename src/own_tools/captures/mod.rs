@@ -210,6 +210,7 @@ fn named_tables(parsed: &Parsed, change: &str) -> Result<Vec<String>, Failure> {
 }
 
 async fn repair(cluster: &mut Cluster, parsed: &Parsed, capture: &Status) -> Result<i32, Failure> {
+    let capture = &await_last_repair(cluster, capture.clone()).await?;
     let name = &capture.name;
     let tables = with_waiting_repair(capture, named_tables(parsed, "repair")?);
     say(&report::repair_plan(capture, &tables));
@@ -235,6 +236,23 @@ async fn repair(cluster: &mut Cluster, parsed: &Parsed, capture: &Status) -> Res
         )));
     }
     Ok(code)
+}
+
+/// Whether the status tells if the last order to repair has begun. A broker that has just got the
+/// capture has not read that yet.
+fn tells_of_last_repair(capture: &Status) -> bool {
+    let tells = |report: &Report| report.repair.is_some() || report.phase != Phase::Starting;
+    capture.repair.is_none() || capture.report.as_ref().is_some_and(tells)
+}
+
+/// Waits a while for such a status. Without one, the last order counts as waiting, and is repeated.
+async fn await_last_repair(cluster: &mut Cluster, mut capture: Status) -> Result<Status, Failure> {
+    let began = Instant::now();
+    while !tells_of_last_repair(&capture) && began.elapsed() < OUTCOME_MAX {
+        sleep(PAUSE).await;
+        capture = find(cluster, &capture.name).await?;
+    }
+    Ok(capture)
 }
 
 /// A capture has only its last order to repair. So that order must also name the tables of an earlier

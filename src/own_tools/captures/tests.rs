@@ -1,11 +1,12 @@
-//! Tests how the tool reads a database's address and a connector's file.
+//! Tests how the tool reads a database's address, a connector's file and a capture's status.
 
 use serde_json::{Value, json};
-use vltava_protocol::captures::ConnectorOffset;
+use vltava_protocol::captures::{ConnectorOffset, Order, Phase, Report, Status};
 
 use super::connector_file::read_connector;
 use super::handover::{differing_settings, offset_at, read_offset};
 use super::settings::from_url;
+use super::tells_of_last_repair;
 
 #[test]
 fn an_address_gives_the_database_the_login_and_tls() {
@@ -126,4 +127,17 @@ fn only_settings_that_change_records_stand_in_the_way_of_a_handover() {
     }));
     let expected = ["decimal.handling.mode", "column.mask.hash.MD5"];
     assert_eq!(differing_settings(&connector, &capture), expected);
+}
+
+#[test]
+fn a_broker_that_has_just_got_a_capture_does_not_tell_of_its_last_repair() {
+    let tells = |report| {
+        let repair = Some(Order { id: "all".to_owned(), tables: Vec::new() });
+        tells_of_last_repair(&Status { repair, report, ..Status::default() })
+    };
+    assert!(!tells(None));
+    assert!(!tells(Some(Report::default())));
+    assert!(tells(Some(Report { repair: Some("all".to_owned()), ..Report::default() })));
+    assert!(tells(Some(Report { phase: Phase::Paused, ..Report::default() })));
+    assert!(tells_of_last_repair(&Status::default()));
 }
