@@ -9,7 +9,7 @@ from drills.life.world import World
 from support.nodes import Member
 
 # The most that one node may use in a calm period. The memory is the anonymous part of the resident set.
-LIMITS = {"MB": 200, "threads": 100, "descriptors": 2000}
+LIMITS = {"MB": 200, "threads": 100, "descriptors": 1000}
 
 
 def check_running(world: World) -> None:
@@ -24,10 +24,18 @@ def check_running(world: World) -> None:
                 world.journal.enter(Finding(Rule.NODE_FAILS, f"{site.name} {node.id}", f"it has exited with {code}"))
 
 
+def is_open_segment(descriptor: Path) -> bool:
+    """Those of existing segments are a cache, with a limit of its own. A deleted file's name ends differently."""
+    try:
+        return descriptor.readlink().suffix == ".log"
+    except FileNotFoundError:
+        return False
+
+
 def used_by(node: Member) -> dict[str, int]:
     process = Path(f"/proc/{node.process.pid}")
     status = dict(re.findall(r"^(\w+):\s+(\d+)", (process / "status").read_text(), re.MULTILINE))
-    descriptors = len(list((process / "fd").iterdir()))
+    descriptors = sum(not is_open_segment(it) for it in (process / "fd").iterdir())
     return {"MB": int(status["RssAnon"]) >> 10, "threads": int(status["Threads"]), "descriptors": descriptors}
 
 
