@@ -127,6 +127,14 @@ def test_a_table_without_a_copy_is_named_and_never_passes_a_check(capture: Captu
     assert doubted(capture) == ["late", "limits"]
 
 
+def test_the_printed_sql_does_not_add_a_member_that_has_no_partitions(capture: Capture) -> None:
+    capture.database.prepare()
+    capture.database.sql("CREATE TABLE expired (id int PRIMARY KEY) PARTITION BY RANGE (id)")
+    capture.database.publish("expired")
+    capture.database.sql(*re.findall("(?m)^ALTER .*", capture.create(code=FAILED)))
+    capture.create()
+
+
 def test_the_printed_sql_leads_to_a_capture_and_lets_the_updates_work(capture: Capture) -> None:
     database = capture.database
     database.sql(

@@ -38,6 +38,8 @@ struct Candidate {
     may_use_schema: bool,
     may_read: bool,
     has_row_security: bool,
+    /// The publications that name it. One may do so and yet send nothing, if it has no partitions.
+    named_by: Vec<Oid>,
 }
 
 impl Candidate {
@@ -51,7 +53,8 @@ const CANDIDATES: &str = "
            coalesce(pg_partition_root(c.oid)::oid, c.oid)::int8 AS root, c.relpersistence = 'p' AS is_logged,
            c.relkind = 'r' AND c.relhassubclass AS has_heirs,
            has_schema_privilege(n.oid, 'USAGE') AS may_use_schema,
-           has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS has_row_security
+           has_table_privilege(c.oid, 'SELECT') AS may_read, row_security_active(c.oid) AS has_row_security,
+           ARRAY(SELECT prpubid::int8 FROM pg_publication_rel WHERE prrelid = c.oid) AS named_by
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
       AND n.nspname NOT IN ('pg_catalog', 'information_schema')
@@ -352,9 +355,11 @@ impl Examiner<'_> {
             survey.unpublished_roots.insert((table.schema.clone(), table.name.clone()));
         }
         // A publication of all tables takes no further one, and has a partitioned one without partitions.
-        let has_all_tables = survey.publication.as_ref().is_some_and(|it| it.has_all_tables);
+        let has_table =
+            |it: &Publication| it.has_all_tables || candidate.named_by.contains(&it.oid);
+        let is_member = survey.publication.as_ref().is_some_and(has_table);
         let is_via_root = survey.publication.as_ref().is_some_and(|it| it.is_via_root);
-        if !has_all_tables && (is_via_root || !survey.has_partitions_of(table)) {
+        if !is_member && (is_via_root || !survey.has_partitions_of(table)) {
             let only = if candidate.has_heirs { "ONLY " } else { "" };
             survey.unpublished.push(format!("{only}{name}"));
         }

@@ -25,7 +25,7 @@ const SAMPLE_ROWS: usize = 10_000;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct Publication {
-    oid: Oid,
+    pub(crate) oid: Oid,
     /// Changes when the publication is created again, or is given options, be they the same.
     pub(crate) version: String,
     /// Whether a new table is in the publication from its creation on.
