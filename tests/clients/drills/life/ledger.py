@@ -43,6 +43,8 @@ class Ledger:
     confirmed_starts: dict[int, int] = field(default_factory=dict)
     #: The deletions that name no offset, until it is known how far they went.
     open_deletions: int = 0
+    #: The retention in milliseconds, if a short one is among those deletions.
+    short_retention_ms: int | None = None
     #: The numbers that the topic's group has been given, once or more often (`Allowed.READ_AGAIN`).
     delivered: set[int] = field(default_factory=set)
 

@@ -56,10 +56,19 @@ class View:
         is_own = entry is not None and entry.source == 1
         return str(entry.value) if is_own else None
 
-    def starts(self, topic: str) -> dict[int, int]:
-        asked = {TopicPartition(topic, it.id): OffsetSpec.earliest() for it in self.partitions(topic)}
+    def offsets(self, topic: str, which: OffsetSpec) -> dict[int, int]:
+        asked = {TopicPartition(topic, it.id): which for it in self.partitions(topic)}
         futures = self.admin.list_offsets(asked, request_timeout=10) if asked else {}
         return {place.partition: future.result().offset for place, future in futures.items()}
+
+    def starts(self, topic: str) -> dict[int, int]:
+        return self.offsets(topic, OffsetSpec.earliest())
+
+    def first_younger(self, topic: str, age_ms: int) -> dict[int, int]:
+        """In each partition, the offset of the first record below that age, or else the end."""
+        ends = self.offsets(topic, OffsetSpec.latest())
+        found = self.offsets(topic, OffsetSpec.for_timestamp(int(time.time() * 1000) - age_ms))
+        return ends | {partition: offset for partition, offset in found.items() if offset >= 0}
 
     def committed(self, group: str, topic: str) -> int:
         """The group's offset in partition 0, or -1."""

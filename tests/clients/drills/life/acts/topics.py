@@ -14,6 +14,7 @@ from drills.life.plan import KINDS, RACKS, TopicPlan
 from drills.life.records import value
 
 PARTITIONS_MAX = 8
+SHORT_RETENTION_MS = 60_000
 # Settings that change no promise, with their values. None removes the setting.
 SETTINGS: dict[str, list[str | None]] = {
     "segment.ms": ["1000", "10000", None],
@@ -128,9 +129,10 @@ def shorten_retention(operator: Operator) -> None:
     with world.desk.claim(matter := f"the retention of {topic.name}"):
         with world.clients.ledger(topic) as ledger:
             ledger.open_deletions += 1
+            ledger.short_retention_ms = SHORT_RETENTION_MS
         operator.remember(topic, "shortened")
         world.desk.chores[matter] = partial(world.main.insist, *command, "--delete-config", "retention.ms")
-        operator.give(*command, "--add-config", "retention.ms=60000")
+        operator.give(*command, "--add-config", f"retention.ms={SHORT_RETENTION_MS}")
 
 
 def use_briefly(operator: Operator, name: str, create: Callable[[], Outcome]) -> None:

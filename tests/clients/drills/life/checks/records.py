@@ -9,11 +9,17 @@ from drills.life.world import World
 
 def close_deletions(world: World, topic: TopicPlan) -> None:
     """Learns how far the deletions have gone that named no offset."""
-    if world.clients.ledgers[topic.name].open_deletions:
-        starts = patiently(lambda: world.main.view.starts(topic.name))
-        with world.clients.ledger(topic) as ledger:
+    ledger, view = world.clients.ledgers[topic.name], world.main.view
+    if not ledger.open_deletions:
+        return
+    found = [patiently(lambda: view.starts(topic.name))]
+    # Each replica runs the retention by itself, so a later leader may have deleted more than this one.
+    if age_ms := ledger.short_retention_ms:
+        found.append(patiently(lambda: view.first_younger(topic.name, age_ms)))
+    with world.clients.ledger(topic) as ledger:
+        for starts in found:
             ledger.take_deletion(starts, is_confirmed=False)
-            ledger.open_deletions = 0
+        ledger.open_deletions, ledger.short_retention_ms = 0, None
 
 
 def judge_topic(world: World, topic: TopicPlan, site: Site) -> None:
