@@ -89,10 +89,11 @@ class StoreServer:
     def page(self, prefix: str, after: str) -> tuple[dict[str, int], list[str], str]:
         """A page of a folder: the sizes of its objects, its folders, and its last name if more follow."""
         entries: dict[str, int | None] = {}
-        for key, content in dict(self.objects).items():
+        objects = dict(self.objects)
+        # A long life has thousands of objects, of which most are in other folders or on earlier pages.
+        for key in [key for key in objects if key > after and key.startswith(prefix)]:
             name, slash, _ = key[len(prefix) :].partition("/")
-            if key.startswith(prefix):
-                entries[prefix + name + slash] = None if slash else len(content)
+            entries[prefix + name + slash] = None if slash else len(objects[key])
         names = sorted(name for name in entries if name > after)
         sizes = {name: size for name in names[:PAGE_ENTRIES] if (size := entries[name]) is not None}
         folders = [name for name in names[:PAGE_ENTRIES] if name not in sizes]
