@@ -136,6 +136,13 @@ def test_the_manual_justifies_each_exception_and_a_check_names_it(exception: All
     assert f"`Allowed.{exception.name}`" in source
 
 
+def test_each_seed_has_a_bucket_that_suits_all_its_topics() -> None:
+    for chosen in map(plan.choose, range(200)):
+        for topic in chosen.topics:
+            assert chosen.encrypts_bucket or not topic.kinds >= {"tiered", "encrypted"}, chosen
+            assert not (chosen.encrypts_bucket and "diskless" in topic.kinds), chosen
+
+
 def test_the_seeds_reach_each_kind_of_topic_and_of_table() -> None:
     table = (DOCS / "combinations.md").read_text().split("| kind | meaning |")[1].split("\n\n")[0]
     listed = re.findall(r"^\| (\w+) ", table, re.MULTILINE)

@@ -83,7 +83,9 @@ class Plan:
 
     @property
     def encrypts_bucket(self) -> bool:
-        """An encrypted topic can be tiered only into such a bucket."""
+        """An encrypted topic can be tiered only into such a bucket, and a diskless one cannot use it."""
+        if any("diskless" in topic.kinds for topic in self.topics):
+            return False
         return self.seed % 2 == 0 or any(topic.kinds >= {"tiered", "encrypted"} for topic in self.topics)
 
     @property
@@ -118,6 +120,9 @@ def choose(seed: int) -> Plan:
     impossible = ["plain"] + ["masked"] * (security == "PLAINTEXT") + ["diskless"] * switches
     possible = [kind for kind in KINDS if kind not in impossible]
     kinds = ["plain", "plain", *dice.sample(possible, min(5, len(possible)))]
+    if "diskless" in kinds and "tiered" in kinds:
+        # No second kind may ask for an encrypted bucket.
+        possible.remove("encrypted")
     return Plan(
         seed=seed,
         layout=dice.choice(list(LAYOUTS)),
