@@ -38,7 +38,7 @@ struct Candidate {
     may_use_schema: bool,
     may_read: bool,
     has_row_security: bool,
-    /// The publications that name it. One may do so and yet send nothing, if it has no partitions.
+    /// The publications that name this table. They send nothing for a partitioned one without partitions.
     named_by: Vec<Oid>,
 }
 
@@ -354,7 +354,7 @@ impl Examiner<'_> {
         if table.is_partitioned {
             survey.unpublished_roots.insert((table.schema.clone(), table.name.clone()));
         }
-        // A publication of all tables takes no further one, and has a partitioned one without partitions.
+        // The database refuses ADD TABLE for a member, also if the publication sends nothing for it.
         let has_table =
             |it: &Publication| it.has_all_tables || candidate.named_by.contains(&it.oid);
         let is_member = survey.publication.as_ref().is_some_and(has_table);

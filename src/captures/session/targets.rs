@@ -182,7 +182,8 @@ impl Session<'_> {
         let former_ids = undo::former_ids(&self.job.context.image(), name, topic.id);
         self.tables.follow_restore(table.oid, &former_ids, topic.id);
 
-        // A repair does not read a table without a key, which so goes on after the capture's own records.
+        // A repair does not read a table without a key again. The records that its topic already has
+        // are the capture's own, and so are no reason for a doubt.
         let notes = self.tables.notes.topics().get(name);
         let is_own_history = notes.is_some_and(|notes| notes.id == topic.id && !notes.keyed);
         let has_records = is_first && !is_own_history && self.has_records(name, topic).await?;

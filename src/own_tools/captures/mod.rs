@@ -238,14 +238,15 @@ async fn repair(cluster: &mut Cluster, parsed: &Parsed, capture: &Status) -> Res
     Ok(code)
 }
 
-/// Whether the status tells if the last order to repair has begun. A broker that has just got the
-/// capture has not read that yet.
+/// Whether this status shows if the last ordered repair has begun. It does not just after the capture
+/// has moved to another broker, which must first read the stored state.
 fn tells_of_last_repair(capture: &Status) -> bool {
     let tells = |report: &Report| report.repair.is_some() || report.phase != Phase::Starting;
     capture.repair.is_none() || capture.report.as_ref().is_some_and(tells)
 }
 
-/// Waits a while for such a status. Without one, the last order counts as waiting, and is repeated.
+/// Waits until the status shows that, for at most `OUTCOME_MAX`. If it never does, the new repair
+/// includes the tables of the last one.
 async fn await_last_repair(cluster: &mut Cluster, mut capture: Status) -> Result<Status, Failure> {
     let began = Instant::now();
     while !tells_of_last_repair(&capture) && began.elapsed() < OUTCOME_MAX {
