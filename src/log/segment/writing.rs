@@ -74,11 +74,16 @@ impl Segment {
 
     /// Completes the index files, including the newest timestamp, so that nothing needs to stay in memory.
     pub(crate) fn store_indexes(&self) -> Result<(), Error> {
-        let files = &*self.place.files;
         let newest = *self.newest.lock();
         if let Some(newest) = newest {
             self.index_newest(newest)?;
         }
+        self.write_index_entries()
+    }
+
+    /// Writes the index entries that are only in memory.
+    fn write_index_entries(&self) -> Result<(), Error> {
+        let files = &*self.place.files;
         self.offsets.store(files, &self.path(names::INDEX))?;
         self.times.store(files, &self.path(names::TIME_INDEX))?;
         Ok(())
@@ -90,8 +95,10 @@ impl Segment {
     }
 
     /// Syncs the index files. Entries that there was no room for are written first.
+    ///
+    /// It adds no entry: it runs beside the writer, and the segment may be the active one of a log that was just opened.
     pub(crate) fn sync_indexes(&self) -> Result<(), Error> {
-        ignore_shortage(self.store_indexes())?;
+        ignore_shortage(self.write_index_entries())?;
         let files = &*self.place.files;
         for suffix in [names::INDEX, names::TIME_INDEX] {
             match files.open(&self.path(suffix)) {

@@ -248,3 +248,19 @@ fn a_gap_at_the_end_is_known_after_a_start_and_after_a_truncation() {
     log.truncate_to(2, NOW).unwrap();
     assert_eq!(log.view().behind_gap(4), 4);
 }
+
+#[test]
+fn a_sync_adds_no_entry_to_the_time_index() {
+    let time_index = |syncs: bool| {
+        let (files, mut log) = new_log(LogSettings { index_interval_bytes: 4096, ..large() });
+        for step in 0..3 {
+            append(&mut log, batch(1, 10, NOW + step)).unwrap();
+            if syncs {
+                log.flush(log.log_end_offset(), NOW).unwrap();
+            }
+        }
+        log.close(NOW).unwrap();
+        files.read(&path(0, names::TIME_INDEX)).unwrap()
+    };
+    assert_eq!(time_index(true), time_index(false));
+}
