@@ -44,9 +44,12 @@ def iceberg_rows(folder: str | None) -> list[Row]:
 
 def normal(column: Column, value: Any) -> object:
     try:
-        return None if value is None else column.family.normal(value)
+        found = None if value is None else column.family.normal(value)
+        # Rows are counted by their hashes, and a list has none: an array of arrays ends here too.
+        hash(found)
     except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
         return f"of another type: {value!r:.50}"
+    return found
 
 
 def contrast(columns: list[Column], wanted: list[Row], found: list[Row]) -> str | None:
