@@ -7,13 +7,13 @@
 use std::collections::HashMap;
 
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_entries::OwnEntry;
 use vltava_metadata::own_settings::{
     self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, NO_MASTER_KEY, group_copy_name, is_own, own_keys,
     topic_copy_name,
 };
-use vltava_metadata::{Image, masks, mirrors};
+use vltava_metadata::{Image, masks, mirrors, undo};
 use vltava_protocol::collect::CollectMap;
-use vltava_protocol::extensions::setting::{CAPTURE, TABLE, UNDO};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::{ConfigRecord, MetadataRecord};
 use vltava_raft::events::VersionedRecord;
@@ -138,22 +138,39 @@ fn changes_for_setting(
     }
 }
 
+/// Whether a controller of Kafka may have left `entry` behind, when it removed a setting or a topic.
+fn may_be_outdated(image: &Image, entry: OwnEntry<'_>) -> bool {
+    match entry {
+        OwnEntry::TopicSetting { .. }
+        | OwnEntry::GroupSetting { .. }
+        | OwnEntry::FormerMasterKey => true,
+        OwnEntry::Mirror(id) | OwnEntry::MirrorPartition(id) | OwnEntry::Fence(id) => {
+            image.topics.by_id(id).is_none() && !undo::may_return(image, id)
+        }
+        OwnEntry::FormerMask
+        | OwnEntry::Undo
+        | OwnEntry::Table(_)
+        | OwnEntry::Capture(_)
+        | OwnEntry::LinkSetting { .. }
+        | OwnEntry::LinkCopy
+        | OwnEntry::RetiredId
+        | OwnEntry::Secret
+        | OwnEntry::Switch(_)
+        | OwnEntry::Moved
+        | OwnEntry::Unknown => false,
+    }
+}
+
 /// The records that bring the duplicates back in line with the settings, after a controller that does not maintain them
 /// was active.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    // Compute the value that each duplicate should have. Start with `None`, which removes it, for
-    // all that exist; the loops below fill in those that are still needed. The entries of mirrors,
-    // undo, tables, captures and former masks share this storage but are not duplicates, so they are
-    // left alone.
+    // Compute the value that each duplicate should have. Start with `None`, which removes it; the
+    // loops below fill in those that are still needed.
     let mut wanted = image
         .configs
         .copies()
         .keys()
-        .filter(|name| {
-            !mirrors::is_in_use(image, name)
-                && ![UNDO, TABLE, CAPTURE].iter().any(|prefix| name.starts_with(prefix))
-                && !own_settings::is_former_mask(name)
-        })
+        .filter(|name| OwnEntry::named(name).is_some_and(|entry| may_be_outdated(image, entry)))
         .map(|name| (name.clone(), None))
         .collect_map();
 
@@ -272,6 +289,19 @@ mod tests {
         let entry = own_settings::record(vltava_metadata::captures::key("shop"), Some("{}".into()));
         let image = replayed(&Image::default(), vec![(MetadataRecord::Config(entry), 0)]);
         assert_eq!(image.configs.copies().len(), 1);
+        assert!(catch_up(&image).is_empty());
+    }
+
+    #[test]
+    fn a_new_controller_keeps_the_entries_of_a_later_release() {
+        let of_topic = topic_copy_name("of.a.later.release", Uuid::from_bytes([1; 16]));
+        let of_group = group_copy_name("of.a.later.release", "g").unwrap();
+        let mut records = vec![topic(1)];
+        for name in [of_topic, of_group] {
+            records.push(set(ResourceType::BROKER, "", &name, Some("on")));
+        }
+        let image = replayed(&Image::default(), records);
+        assert_eq!(image.configs.copies().len(), 2);
         assert!(catch_up(&image).is_empty());
     }
 

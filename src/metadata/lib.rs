@@ -32,6 +32,7 @@
 //!
 //! * `placement.rs` assigns new replicas to brokers.
 //! * `leader_racks.rs` has the rule for which replica should lead.
+//! * `own_entries.rs` lists the kinds of entries that our additions store.
 //! * `own_settings.rs` stores our settings so that Kafka's nodes keep them.
 
 pub mod access;
@@ -50,6 +51,7 @@ pub mod leader_racks;
 pub mod loader;
 pub mod masks;
 pub mod mirrors;
+pub mod own_entries;
 pub mod own_settings;
 pub mod placement;
 pub mod quotas;

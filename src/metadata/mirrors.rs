@@ -101,19 +101,6 @@ pub fn keys_of_topic(image: &Image, id: TopicId) -> Vec<String> {
     partitions.chain([topic_key(id), crate::switches::fence_key(id)]).collect()
 }
 
-/// Whether `name` is that of a link's setting, or of an entry of a topic that exists or may return. A controller of
-/// Kafka deletes a topic without its entries.
-pub fn is_in_use(image: &Image, name: &str) -> bool {
-    let Some(rest) = name.strip_prefix(MIRROR) else { return false };
-    let mut parts = rest.split(':');
-    match (parts.next(), parts.next().and_then(|id| id.parse().ok())) {
-        (Some("topic" | "partition" | "fence"), Some(id)) => {
-            image.topics.by_id(id).is_some() || crate::undo::may_return(image, id)
-        }
-        _ => true,
-    }
-}
-
 /// All mirror links, in the order of their names.
 pub fn links(image: &Image) -> Vec<Link> {
     let mut links: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();

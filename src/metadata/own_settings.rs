@@ -13,8 +13,9 @@
 
 use crate::configs::{ConfigResource, ResourceType};
 use crate::image::Image;
+use crate::own_entries::OwnEntry;
 use vltava_config::keys::{self, Key, Mark};
-use vltava_protocol::extensions::setting::{CAPTURE, GROUP, MIRROR, TABLE, TOPIC, UNDO};
+use vltava_protocol::extensions::setting::{GROUP, TOPIC};
 use vltava_protocol::types::TopicId;
 use vltava_protocol::wire::stored::metadata::ConfigRecord;
 
@@ -65,7 +66,7 @@ pub fn former_mask_name(key: &str, topic: &str) -> String {
 }
 
 /// Whether `name` is a [`former_mask_name`].
-pub fn is_former_mask(name: &str) -> bool {
+pub(crate) fn is_former_mask(name: &str) -> bool {
     name.strip_prefix(TOPIC).is_some_and(|rest| rest.starts_with(FORMER_MASK))
 }
 
@@ -82,7 +83,7 @@ pub fn record(name: String, value: Option<String>) -> ConfigRecord {
 
 /// Whether a setting of all brokers with this name is one that only the controller writes.
 pub fn is_reserved(name: &str) -> bool {
-    [TOPIC, GROUP, MIRROR, UNDO, TABLE, CAPTURE].iter().any(|prefix| name.starts_with(prefix))
+    OwnEntry::named(name).is_some()
 }
 
 /// Whether a record sets or removes a duplicate.
@@ -94,18 +95,16 @@ pub(super) fn is_copy(record: &ConfigRecord) -> bool {
 
 /// The setting that the duplicate `name` stands for, if the image lacks it.
 pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResource, &'a str)> {
-    let (resource, key) = match name.strip_prefix(TOPIC) {
-        Some(rest) => {
-            let (key, id) =
-                rest.split_once(':').filter(|(key, _)| is_own(ResourceType::TOPIC, key))?;
-            let topic = image.topics.by_id(id.parse().ok()?)?;
+    let (resource, key) = match OwnEntry::named(name)? {
+        OwnEntry::TopicSetting { key, topic } => {
+            let topic = image.topics.by_id(topic)?;
             (ConfigResource::new(ResourceType::TOPIC, &*topic.name), key)
         }
-        None => {
-            let named = name.strip_prefix(GROUP)?.split_once(':');
-            let (key, group) = named.filter(|(key, _)| is_own(ResourceType::GROUP, key))?;
+        OwnEntry::GroupSetting { key, group } => {
             (ConfigResource::new(ResourceType::GROUP, group), key)
         }
+        // No other kind is a duplicate.
+        _ => return None,
     };
     image.configs.value(resource.kind, &resource.name, key).is_none().then_some((resource, key))
 }

@@ -2,8 +2,9 @@
 //! release has written them. Images and snapshots keep their texts, and no controller overwrites them.
 
 use crate::image::Image;
+use crate::own_entries::OwnEntry;
 use vltava_protocol::captures::Capture;
-use vltava_protocol::extensions::setting::{CAPTURE, MIRROR, TABLE, UNDO};
+use vltava_protocol::extensions::setting::UNDO;
 use vltava_protocol::json::{decode, decode_all};
 use vltava_protocol::mirrors::state::Mirror;
 use vltava_protocol::mirrors::switch::Switch;
@@ -15,18 +16,25 @@ use vltava_protocol::undo::{Dated, DestructiveChange};
 /// an unknown field counts too.
 pub fn is_unreadable(image: &Image, key: &str) -> bool {
     let Some(text) = image.configs.copies().get(key) else { return false };
-    if key.starts_with(UNDO) {
-        decode::<DestructiveChange>(text).is_err()
-    } else if key.starts_with(TABLE) {
-        decode_all::<Entry>(text).is_err()
-    } else if key.starts_with(CAPTURE) {
-        decode_all::<Capture>(text).is_err()
-    } else if key.strip_prefix(MIRROR).is_some_and(|rest| rest.starts_with("topic:")) {
-        Mirror::decode(text).is_none()
-    } else if key.starts_with(&crate::switches::switch_key("")) {
-        decode_all::<Switch>(text).is_err()
-    } else {
-        false
+    let Some(entry) = OwnEntry::named(key) else { return false };
+    match entry {
+        OwnEntry::Undo => decode::<DestructiveChange>(text).is_err(),
+        OwnEntry::Table(_) => decode_all::<Entry>(text).is_err(),
+        OwnEntry::Capture(_) => decode_all::<Capture>(text).is_err(),
+        OwnEntry::Mirror(_) => Mirror::decode(text).is_none(),
+        OwnEntry::Switch(_) => decode_all::<Switch>(text).is_err(),
+        OwnEntry::TopicSetting { .. }
+        | OwnEntry::GroupSetting { .. }
+        | OwnEntry::FormerMasterKey
+        | OwnEntry::FormerMask
+        | OwnEntry::LinkSetting { .. }
+        | OwnEntry::LinkCopy
+        | OwnEntry::MirrorPartition(_)
+        | OwnEntry::RetiredId
+        | OwnEntry::Secret
+        | OwnEntry::Moved
+        | OwnEntry::Fence(_)
+        | OwnEntry::Unknown => false,
     }
 }
 

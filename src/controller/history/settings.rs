@@ -2,11 +2,12 @@
 //! operators, with their old and new values. It shows no value that DescribeConfigs hides. Pure.
 
 use vltava_config::describe::is_broker_secret;
+use vltava_metadata::Image;
 use vltava_metadata::configs::ResourceType;
+use vltava_metadata::own_entries::OwnEntry;
 use vltava_metadata::quotas::QuotaEntity;
-use vltava_metadata::{Image, own_settings};
 use vltava_protocol::events::{Change, Event, HIDDEN, Kind};
-use vltava_protocol::extensions::setting::{CAPTURE, HEALER_JOURNAL, MIRROR, TABLE, UNDO};
+use vltava_protocol::extensions::setting::HEALER_JOURNAL;
 use vltava_protocol::json::decode;
 use vltava_protocol::mirrors::link;
 use vltava_protocol::mirrors::state::Phase;
@@ -22,10 +23,12 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
     let ConfigRecord { resource_name: owner, name, .. } = record;
     let kind = ResourceType(record.resource_type);
     // Vltava stores its own state under reserved names among the settings of all brokers.
-    if kind == ResourceType::BROKER && own_settings::is_reserved(name) {
+    if kind == ResourceType::BROKER
+        && let Some(entry) = OwnEntry::named(name)
+    {
         return describe_own_entry(
             image,
-            name,
+            entry,
             [image.configs.copies().get(name).cloned(), record.value.clone()],
         );
     }
@@ -66,41 +69,37 @@ pub(super) fn describe_config(image: &Image, record: &ConfigRecord) -> Option<Ev
 /// The event of a change of one of Vltava's own entries in the metadata. `values` are the old and
 /// the new value. Most entries have no event: they repeat a setting, or note the progress of some
 /// work.
-fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) -> Option<Event> {
-    if let Some(capture) = name.strip_prefix(CAPTURE) {
-        return super::captures::describe(capture, values);
-    }
-    let [_, new_value] = &values;
-
-    // The entry of an Iceberg table is removed.
-    if let Some(table) = name.strip_prefix(TABLE)
-        && let [Some(_), None] = &values
-    {
-        return Some(Kind::Cluster.event(format!("dropped the table {table}")));
-    }
-    // `vltava undo` has a new entry. Only a restored topic gets an event: the other entries store
-    // deletions, which have events of their own.
-    if name.starts_with(UNDO)
-        && let [None, Some(act)] = &values
-    {
-        let undo::Change::Restored(topic, _) = decode::<DestructiveChange>(act).ok()?.change else {
-            return None;
-        };
-        return Some(
-            Kind::Data.event("gave the topic the records that undo had kept").with_topic(&topic),
-        );
-    }
-
-    // The remaining events are those of cluster mirrors, which copy topics from another cluster.
-    // After the prefix, the name of such an entry has the form `KIND:ID`.
-    match name.strip_prefix(MIRROR)?.split_once(':')? {
-        // A setting of a link, by which this cluster reaches the other one.
-        ("link", rest) => {
-            let (link, key) = rest.split_once(':')?;
+fn describe_own_entry(
+    image: &Image,
+    entry: OwnEntry<'_>,
+    values: [Option<String>; 2],
+) -> Option<Event> {
+    let [old_value, new_value] = &values;
+    match entry {
+        OwnEntry::Capture(capture) => super::captures::describe(capture, values),
+        OwnEntry::Table(table) => {
+            let is_dropped = old_value.is_some() && new_value.is_none();
+            is_dropped.then(|| Kind::Cluster.event(format!("dropped the table {table}")))
+        }
+        // Only a restored topic gets an event: the other entries store deletions, which have events
+        // of their own.
+        OwnEntry::Undo => {
+            let [None, Some(act)] = &values else { return None };
+            let undo::Change::Restored(topic, _) = decode::<DestructiveChange>(act).ok()?.change
+            else {
+                return None;
+            };
+            Some(
+                Kind::Data
+                    .event("gave the topic the records that undo had kept")
+                    .with_topic(&topic),
+            )
+        }
+        OwnEntry::LinkSetting { link, key } => {
             describe_change(key, &format!(" of the link {link}"), values, link::is_secret(key))
         }
         // A planned move of the clients to or from the cluster `peer` has reached another stage.
-        ("switch", peer) => {
+        OwnEntry::Switch(peer) => {
             let switch: Switch = decode(new_value.as_ref()?).ok()?;
             Some(Kind::Cluster.event(format!(
                 "decided that this cluster {} the cluster {peer}",
@@ -108,18 +107,26 @@ fn describe_own_entry(image: &Image, name: &str, values: [Option<String>; 2]) ->
             )))
         }
         // A fenced topic takes no writes, because its clients belong in the other cluster.
-        ("fence", id) => {
+        OwnEntry::Fence(id) => {
             let text =
                 if new_value.is_some() { "fenced the topic" } else { "ended the topic's fence" };
-            Some(Kind::Data.event(text).with_topic(image.topics.name(id.parse().ok()?)?))
+            Some(Kind::Data.event(text).with_topic(image.topics.name(id)?))
         }
-        // A mirrored topic has entered another phase.
-        ("topic", id) => {
+        OwnEntry::Mirror(id) => {
             let phases = values.map(|state| Some(Phase::decode(&state?)?.name().to_owned()));
             let event = describe_change("the state of the mirror", "", phases, NOT_SECRET)?;
-            Some(event.with_topic(image.topics.name(id.parse().ok()?)?))
+            Some(event.with_topic(image.topics.name(id)?))
         }
-        _ => None,
+        OwnEntry::TopicSetting { .. }
+        | OwnEntry::GroupSetting { .. }
+        | OwnEntry::FormerMasterKey
+        | OwnEntry::FormerMask
+        | OwnEntry::LinkCopy
+        | OwnEntry::MirrorPartition(_)
+        | OwnEntry::RetiredId
+        | OwnEntry::Secret
+        | OwnEntry::Moved
+        | OwnEntry::Unknown => None,
     }
 }
 
