@@ -16,9 +16,7 @@ pub fn parse_properties(bytes: &[u8]) -> Result<Vec<(String, String)>, String> {
     let text = match encoding::decode(bytes) {
         Some(text) => text,
         None if bytes.contains(&0) => {
-            return Err(
-                "the file is not text in UTF-8, UTF-16 or Latin-1: save it as UTF-8".to_owned()
-            );
+            return Err(format!("{}: save it as UTF-8", encoding::NotText));
         }
         None => read_as_latin1(bytes),
     };
@@ -174,12 +172,10 @@ mod tests {
             "\u{feff}a=é".into(),
             utf16("\u{feff}a=é\r\n", u16::to_le_bytes),
             utf16("\u{feff}a=é\n", u16::to_be_bytes),
-            utf16("a=é", u16::to_le_bytes),
-            utf16("a=é", u16::to_be_bytes),
         ] {
             assert_eq!(parse_properties(&bytes).as_deref(), Ok(&expected[..]), "{bytes:x?}");
         }
-        for bytes in [b"\xff\xfe\0\0a\0\0\0", b"\xff\xfe\0\xd8".as_slice()] {
+        for bytes in [b"\xff\xfe\0\0a\0\0\0", b"\xff\xfe\0\xd8".as_slice(), b"a\0=\0b\0"] {
             let error = parse_properties(bytes).expect_err("not read");
             assert!(error.contains("save it as UTF-8"), "{error}");
         }

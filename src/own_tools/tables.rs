@@ -79,9 +79,7 @@ fn erasure(parsed: &Parsed) -> Result<Task, Failure> {
     let wrong = |why: &str| Failure::misread(format!("{file}: {why}"));
     let bytes =
         vltava_tools::user_file::read(file).map_err(|thrown| Failure::misread(thrown.message))?;
-    // UTF-16 without a byte order mark can pass for UTF-8, but then has NUL characters.
     let text = encoding::decode(&bytes)
-        .filter(|text| !text.contains('\0'))
         .ok_or_else(|| wrong("it is neither UTF-8, nor UTF-16 with a byte order mark"))?;
 
     let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());

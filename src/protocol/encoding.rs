@@ -1,37 +1,23 @@
 //! Bytes as text. The files that people have saved are UTF-8, or UTF-16 as Windows programs write it.
 
-/// Decodes the contents of a text file, and drops its byte-order mark. Returns `None` if the bytes
-/// are neither UTF-8 nor UTF-16.
+use encoding_rs::UTF_8;
+
+/// The error for a file that has NUL characters, as UTF-16 without its mark has.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it is neither UTF-8, nor UTF-16 with a byte order mark")]
+pub struct NotText;
+
+/// Decodes the contents of a text file, and drops its byte order mark. Returns `None` if the bytes
+/// are malformed, or have NUL characters.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).ok(),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => guess_utf16(bytes).or_else(|| String::from_utf8(bytes.to_vec()).ok()),
-    }
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    (!is_malformed && !text.contains('\0')).then(|| text.into_owned())
 }
 
-/// Decodes `bytes`, which have no byte-order mark, if they look like UTF-16.
-///
-/// In UTF-16 each ASCII character has a zero byte, whose position reveals the byte order. Settings
-/// and JSON are full of such characters.
-fn guess_utf16(bytes: &[u8]) -> Option<String> {
-    let zeros_at_even = bytes.iter().step_by(2).filter(|byte| **byte == 0).count();
-    let zeros_at_odd = bytes.iter().skip(1).step_by(2).filter(|byte| **byte == 0).count();
-    let is_mostly_ascii = |zeros: usize| zeros > 0 && zeros * 4 >= bytes.len();
-
-    if zeros_at_even > zeros_at_odd && is_mostly_ascii(zeros_at_even) {
-        utf16(bytes, u16::from_be_bytes)
-    } else if is_mostly_ascii(zeros_at_odd) {
-        utf16(bytes, u16::from_le_bytes)
-    } else {
-        None
-    }
-}
-
-/// Like [`decode`], for files whose comments may be in yet another encoding.
-pub fn decode_lossy(bytes: &[u8]) -> String {
-    decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
+/// Like [`decode`], for files whose comments may be in another encoding.
+pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
+    let (text, ..) = UTF_8.decode(bytes);
+    if text.contains('\0') { Err(NotText) } else { Ok(text.into_owned()) }
 }
 
 /// Two hexadecimal digits in lower case for each byte.
@@ -42,12 +28,6 @@ pub fn hex(bytes: &[u8]) -> String {
 /// The bytes of hexadecimal digits in either case.
 pub fn from_hex(digits: &str) -> Option<Vec<u8>> {
     base16ct::mixed::decode(digits, &mut vec![0; digits.len() / 2]).ok().map(Vec::from)
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks::<2>() else { return None };
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    String::from_utf16(&units).ok().filter(|text| !text.contains('\0'))
 }
 
 #[cfg(test)]
@@ -61,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings() {
+    fn only_a_byte_order_mark_says_that_a_file_is_utf_16() {
         let text = "größe=1 €\n";
         let units = || text.encode_utf16();
         let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
@@ -71,16 +51,17 @@ mod tests {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [b"\xff\xfe", little.as_slice()].concat(),
             [b"\xfe\xff", big.as_slice()].concat(),
-            little.clone(),
-            big,
         ] {
             assert_eq!(decode(&bytes).as_deref(), Some(text), "{bytes:?}");
         }
         assert_eq!(decode(b"").as_deref(), Some(""));
-        let cut = little.get(..little.len() - 1).expect("it is long enough");
-        assert_eq!(decode(b"a=b\0c=d").as_deref(), Some("a=b\0c=d"));
-        for bytes in [b"gr\xf6\xdfe".as_slice(), cut] {
-            assert_eq!(decode(bytes), None, "{bytes:?}");
+
+        let ascii: Vec<u8> = "a=b".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for unmarked in [little, big, ascii] {
+            assert_eq!((decode(&unmarked), decode_lossy(&unmarked)), (None, Err(NotText)));
         }
+        assert_eq!(decode(b"\xff\xfea\0b"), None);
+        assert_eq!(decode(b"gr\xf6\xdfe"), None);
+        assert_eq!(decode_lossy(b"# \xf6\na=b").as_deref(), Ok("# \u{fffd}\na=b"));
     }
 }

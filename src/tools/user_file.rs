@@ -31,6 +31,9 @@ pub fn read_stored(path: &Path) -> io::Result<Vec<u8>> {
 pub fn read_text(path: &str) -> Result<String, Exception> {
     let bytes = read(path)?;
     encoding::decode(&bytes).ok_or_else(|| {
+        if bytes.contains(&0) {
+            return Exception::plain(format!("{path}: {}", encoding::NotText));
+        }
         let line = 1 + valid_part(&bytes).iter().filter(|byte| **byte == b'\n').count();
         Exception::plain(format!("{path}: line {line} is neither UTF-8 nor UTF-16"))
     })
@@ -74,6 +77,8 @@ mod tests {
         assert_eq!(says(directory).message, format!("{directory} is a directory"));
         std::fs::write(&path, b"{\n\"topic\": \"gr\xf6\xdfe\"}").expect("written");
         assert!(says(text).message.ends_with(": line 2 is neither UTF-8 nor UTF-16"));
+        std::fs::write(&path, b"{\0}\0").expect("written");
+        assert!(says(text).message.ends_with("nor UTF-16 with a byte order mark"));
 
         let denied = refusal(&path, &ErrorKind::PermissionDenied.into());
         assert_eq!(denied.message, format!("{text}: permission denied"));

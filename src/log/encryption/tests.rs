@@ -88,7 +88,8 @@ fn a_marker_is_read_without_a_key() {
 #[test]
 fn key_files_are_parsed_in_all_common_notations() {
     let text = format!("# comment\r\n{ONE}\r\n\r\n{TWO}three: {}=\r\n", &TWO[7..50]);
-    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let marked = format!("\u{feff}{text}");
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes(), &[b"\xef\xbb\xbf", text.as_bytes()].concat(), &utf16] {
         let keys = parse(bytes).unwrap();
         assert_eq!(keys.keys().collect::<Vec<_>>(), ["one", "three", "two"]);

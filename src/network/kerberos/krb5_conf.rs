@@ -89,7 +89,7 @@ impl Krb5Conf {
             return Err(failed("files include each other"));
         }
         let bytes = user_file::read(path).map_err(|error| failed(&error.to_string()))?;
-        let text = encoding::decode_lossy(&bytes);
+        let text = encoding::decode_lossy(&bytes).map_err(|error| failed(&error.to_string()))?;
         self.parse(&text, &mut |conf, directive, path| match directive {
             "include" => conf.read(path, depth + 1),
             _ => conf.read_folder(path, depth + 1),

@@ -122,7 +122,8 @@ fn load_file(
     if let Some(path) = &path {
         let read = user_file::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
-        let text = encoding::decode_lossy(&read);
+        let text = encoding::decode_lossy(&read)
+            .map_err(|error| format!("the JAAS file {path}: {error}"))?;
         let section = parse_file(&text, &section_names)
             .map_err(|error| format!("the JAAS file {path}: {error}"))?;
         if let Some(mut modules) = section {

@@ -112,8 +112,10 @@ pub(super) fn key_entries(settings: &Settings, files: &mut Files) -> Result<Vec<
 
 /// The text of a PEM key store: a file, or a folder with the two files of a Kubernetes Secret.
 fn pem_text(location: &str, files: &mut Files) -> Result<String, String> {
-    let mut read =
-        |path: &str| files.read("ssl.keystore.location", path).map(|bytes| decode_lossy(&bytes));
+    let mut read = |path: &str| {
+        let bytes = files.read("ssl.keystore.location", path)?;
+        decode_lossy(&bytes).map_err(|error| format!("ssl.keystore.location={path}: {error}"))
+    };
     if !Path::new(location).is_dir() {
         return read(location);
     }
@@ -167,7 +169,8 @@ pub(super) fn trusted(
     let explain = |error| format!("ssl.truststore.location={location}: {error}");
     let bytes = files.read("ssl.truststore.location", location)?;
     if is_pem {
-        return pem::certificates(&decode_lossy(&bytes)).map(Some).map_err(explain);
+        let text = decode_lossy(&bytes).map_err(|error| explain(error.to_string()))?;
+        return pem::certificates(&text).map(Some).map_err(explain);
     }
     let store = read(kind, &bytes, password, Keys::Skip).map_err(explain)?;
     if store.trusted.is_empty() {
@@ -193,7 +196,7 @@ fn read(kind: &str, bytes: &[u8], password: Option<&str>, keys: Keys<'_>) -> Res
         jks::read(bytes, password, keys)
     } else if bytes.first() == Some(&vltava_protocol::der::SEQUENCE) {
         pkcs12::read(bytes, password, keys)
-    } else if decode_lossy(bytes).contains("-----BEGIN ") {
+    } else if decode_lossy(bytes).is_ok_and(|text| text.contains("-----BEGIN ")) {
         Err(format!("this is a PEM file, but the store's type is {kind}: set it to PEM"))
     } else {
         Err("this is neither a PKCS12 nor a JKS key store".to_owned())

@@ -10,6 +10,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use super::Failure;
 use vltava_config::user_file;
 use vltava_network::sasl::scram::Mechanism;
+use vltava_protocol::encoding::{self, NotText};
 use vltava_protocol::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 
 /// Decodes like Java: the padding may be missing.
@@ -118,8 +119,7 @@ fn read_password(path: &str) -> Result<String, Failure> {
     };
     let unread = |why: String| terse(format!("The password-file {path} cannot be read: {why}"));
     let bytes = bytes.map_err(|error| unread(error.to_string()))?;
-    let text = vltava_protocol::encoding::decode(&bytes)
-        .ok_or_else(|| unread("it is neither UTF-8 nor UTF-16".to_owned()))?;
+    let text = encoding::decode(&bytes).ok_or_else(|| unread(NotText.to_string()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 

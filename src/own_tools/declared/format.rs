@@ -104,9 +104,7 @@ pub(super) struct Capture {
 /// Parses the YAML documents of a file. An error has the line number, but not the line's text, which
 /// may hold a secret.
 pub(super) fn parse(path: &str, bytes: &[u8]) -> Result<Vec<File>, String> {
-    // UTF-16 without a byte order mark can pass for UTF-8, but then has NUL characters.
     let text = encoding::decode(bytes)
-        .filter(|text| !text.contains('\0'))
         .ok_or_else(|| format!("{path} is neither UTF-8, nor UTF-16 with a byte order mark"))?;
 
     let mut options = Options::default();

@@ -192,7 +192,7 @@ fn is_secret(name: &str, value: &str) -> bool {
 
 /// The number of the line in which each property begins.
 fn first_lines(bytes: &[u8]) -> Vec<usize> {
-    let text = encoding::decode_lossy(bytes).replace("\r\n", "\n");
+    let text = encoding::decode_lossy(bytes).unwrap_or_default().replace("\r\n", "\n");
     let mut numbers = Vec::new();
     let mut continues = false;
     for (index, line) in text.split(['\n', '\r']).enumerate() {

@@ -132,7 +132,8 @@ impl<T> Watched<T> {
         }
 
         let bytes = user_file::read(&self.path).map_err(|error| failed(error.to_string()))?;
-        let text = vltava_protocol::encoding::decode_lossy(&bytes);
+        let text = vltava_protocol::encoding::decode_lossy(&bytes)
+            .map_err(|error| failed(error.to_string()))?;
         let value = Arc::new((self.read)(text.trim()).map_err(failed)?);
         *last = Some((stamp, value.clone()));
         Ok(value)

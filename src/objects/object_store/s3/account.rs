@@ -74,7 +74,7 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
         let Some(path) = path else { continue };
         match user_file::read(&path).map(|bytes| encoding::decode(&bytes)) {
             Ok(Some(text)) => add_section(&mut profile, &text, name),
-            Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
+            Ok(None) => return Err(format!("{path}: {}", encoding::NotText)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             // The file at the default path need not be readable for a pod that has a role.
             Err(_) if is_optional && variable(file_variable).is_none() => {}

@@ -37,7 +37,8 @@ impl Role {
             .ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
         let bytes =
             user_file::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
-        let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is not a text file"))?;
+        let token =
+            encoding::decode(&bytes).ok_or_else(|| format!("{file}: {}", encoding::NotText))?;
         let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
 
         let address =

@@ -61,8 +61,9 @@ impl Named {
             return Err(self.file_error("is larger than 1 MiB"));
         }
 
-        let text = encoding::decode(&bytes)
-            .ok_or_else(|| self.file_error("is neither UTF-8 nor UTF-16"))?;
+        let text = encoding::decode(&bytes).ok_or_else(|| {
+            self.file_error("is neither UTF-8, nor UTF-16 with a byte order mark")
+        })?;
         let text = text.trim();
         if text.is_empty() { Err(self.file_error("is empty")) } else { Ok(text.to_owned()) }
     }
