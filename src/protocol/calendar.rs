@@ -1,6 +1,8 @@
 //! Dates and times of day in UTC, to and from the time since 1970. The crate `time` has the calendar.
 
-use regex::Captures;
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
 use time::{Date, Month, UtcDateTime};
 
 use crate::types::Millis;
@@ -43,6 +45,16 @@ pub fn parts(seconds: i64) -> [i64; 6] {
 pub fn iso(seconds: i64) -> String {
     let [year, month, day, hour, minute, second] = parts(seconds);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
+}
+
+/// Parses a time of ISO 8601, such as `2026-12-18T10:41:31.5+01:00`. It may end after the day or the
+/// minutes, and is in UTC unless it names a zone.
+pub fn parse(text: &str) -> Option<Millis> {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        let pattern = r"(?-u)^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
+        Regex::new(pattern).expect("the pattern is a constant")
+    });
+    captured(&PATTERN.captures(text.trim())?)
 }
 
 /// Converts a regular expression's match of a date and time to milliseconds since 1970.

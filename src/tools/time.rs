@@ -32,17 +32,13 @@ pub fn parse_datetime(text: &str) -> Option<Millis> {
 /// milliseconds since 1970. Numbers that would lie before 1973, other than 0, are refused, because
 /// they are probably seconds, or ages without a unit.
 pub fn parse_moment(text: &str, now: Millis) -> Option<Millis> {
-    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
-        let pattern = r"^(\d{4})-(\d\d)-(\d\d)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? ?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)?)?$";
-        Regex::new(pattern).expect("the pattern is a constant")
-    });
     let text = text.trim();
     let time = match text.parse::<Millis>() {
         Ok(number @ (0 | 100_000_000_000..)) => Some(number),
         Ok(_) => None,
         Err(_) => vltava_protocol::amounts::parse_span(text).map(|age| now.saturating_sub(age)),
     };
-    Some(time.or_else(|| calendar::captured(&PATTERN.captures(text)?))?.max(0))
+    Some(time.or_else(|| calendar::parse(text))?.max(0))
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Warns before the secret id of an AppRole expires. Vault tells that only if the node's policy allows the look-up.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use regex::Regex;
 use serde_json::Value;
 
 use crate::dependency::{Dependency, Fingerprint};
@@ -28,12 +27,8 @@ pub(super) struct Watch {
 
 /// Reads one of Vault's timestamps. Returns `None` for "never".
 fn time(value: &Value) -> Option<Millis> {
-    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
-        let pattern = r"(?-u)^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d+))?(?:Z|([+-])(\d\d):(\d\d))$";
-        Regex::new(pattern).expect("the pattern is a constant")
-    });
     // The year 1 stands for never.
-    calendar::captured(&PATTERN.captures(value.as_str()?)?).filter(|time_ms| *time_ms > 0)
+    calendar::parse(value.as_str()?).filter(|time_ms| *time_ms > 0)
 }
 
 impl Watch {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -12,7 +12,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::Error;
 use super::backend::Failure;
 use vltava_network::http::{Endpoint, Message, Response, Url};
-use vltava_protocol::types::split_authority;
+use vltava_protocol::types::{Millis, split_authority};
 use vltava_runtime::together::together;
 
 /// The connect and response timeouts. A request attempt's own deadline expires before the latter.
@@ -75,6 +75,12 @@ pub(super) fn is_private(url: &Url) -> bool {
     url.origin().starts_with("https:")
         || host == "localhost"
         || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Parses a time such as `Sun, 06 Nov 1994 08:49:37 GMT`.
+pub(super) fn time(text: &str) -> Option<Millis> {
+    let since = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    since.as_millis().try_into().ok()
 }
 
 /// Whether a request that got this status may succeed later.

@@ -1,7 +1,7 @@
 //! The little XML that S3 and Azure speak: elements without attributes, which never contain others of their name.
 //! Pure.
 
-use vltava_protocol::der::{self, Element};
+use vltava_protocol::calendar;
 use vltava_protocol::types::Millis;
 
 /// The contents of all elements of a name, as they are written.
@@ -46,17 +46,9 @@ fn entity(name: &str) -> Option<char> {
     }
 }
 
-/// The time in the first element of a name, such as `2026-08-01T12:34:56.000Z`, to the second.
+/// The time in the first element of a name, such as `2026-08-01T12:34:56.000Z`.
 pub(super) fn time(xml: &str, name: &str) -> Option<Millis> {
-    parse_time(elements(xml, name).next()?)
-}
-
-/// Parses the first digits in `text` as a time, from the year down to the second.
-pub(super) fn parse_time(text: &str) -> Option<Millis> {
-    let digits = text.bytes().filter(u8::is_ascii_digit);
-    let content: Vec<u8> = digits.take(14).chain([b'Z']).collect();
-    let element = Element { tag: der::GENERALIZED_TIME, content: &content, whole: &content };
-    Some(der::time::read(&element)? * 1_000)
+    calendar::parse(elements(xml, name).next()?)
 }
 
 pub(super) fn escaped(text: &str) -> String {
@@ -73,7 +65,8 @@ mod tests {
             "<a><k>x &amp;lt; &#34;&#x41;&quot; & &y;</k><k>2</k><t>2013-05-24T00:00:01.5Z</t><k>";
         assert_eq!(text(xml, "k").as_deref(), Some("x &lt; \"A\" & &y;"));
         assert_eq!(elements(xml, "k").count(), 2);
-        assert_eq!((time(xml, "t"), time(xml, "k")), (Some(1_369_353_601_000), None));
+        assert_eq!((time(xml, "t"), time(xml, "k")), (Some(1_369_353_601_500), None));
+        assert_eq!(time("<t>2013-05-24T02:00:01+02:00</t>", "t"), Some(1_369_353_601_000));
         assert_eq!(text(&format!("<k>{}</k>", escaped("<&>")), "k").as_deref(), Some("<&>"));
     }
 }

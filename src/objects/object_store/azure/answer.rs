@@ -1,11 +1,8 @@
 //! Interprets the responses of Azure Blob Storage. Pure.
 
-use std::time::UNIX_EPOCH;
-
 use crate::object_store::backend::{Object, Page};
 use crate::object_store::{Error, http, xml};
 use vltava_network::http::{Response, unescaped};
-use vltava_protocol::types::Millis;
 
 /// The text of the XML element `name` in an error response.
 fn error_field(answer: &Response, name: &str) -> Option<String> {
@@ -62,12 +59,6 @@ pub(super) fn lacks(what: &str) -> Error {
     Error::Refused(format!("the answer lacks {what}: is this Azure Blob Storage?"))
 }
 
-/// Parses a time such as `Sun, 06 Nov 1994 08:49:37 GMT`.
-pub(super) fn time(text: &str) -> Option<Millis> {
-    let since = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    since.as_millis().try_into().ok()
-}
-
 /// A page of a list, with `base` taken off the front of each key.
 pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
     // The last page has an empty marker. Without any, more pages might follow.
@@ -99,6 +90,6 @@ fn read_key(entry: &str, base: &str) -> Option<String> {
 fn read_object(entry: &str, base: &str) -> Option<Object> {
     let size = xml::text(entry, "Content-Length")?.parse().ok()?;
     let key = read_key(entry, base)?;
-    let modified = time(&xml::text(entry, "Last-Modified")?)?;
+    let modified = http::time(&xml::text(entry, "Last-Modified")?)?;
     Some(Object { key, size, modified })
 }

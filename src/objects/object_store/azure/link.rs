@@ -14,9 +14,10 @@ use super::{Settings, answer};
 use crate::object_store::backend::Failure;
 use crate::object_store::http::{self, ANSWER_MAX, Headers, Server, encoded, parameter};
 use crate::object_store::tokens::{Token, Tokens};
-use crate::object_store::{Error, Variables, xml};
+use crate::object_store::{Error, Variables};
 use vltava_network::dependency::Dependency;
 use vltava_network::http::{Response, unescaped};
+use vltava_protocol::calendar;
 use vltava_protocol::clock::Clock;
 use vltava_protocol::types::Millis;
 
@@ -90,8 +91,7 @@ pub(super) struct Link {
 /// access.
 fn watch_expiry(access: &Access) -> Option<Arc<Dependency>> {
     let Access::Sas(sas) = access else { return None };
-    // The time of day is optional.
-    let end = xml::parse_time(&(unescaped(parameter(sas, "se")?) + "000000"))?;
+    let end = calendar::parse(&unescaped(parameter(sas, "se")?))?;
     let left = Duration::from_millis((end - Clock::System.now()).max(0).unsigned_abs());
     let dependency = Dependency::on("cloud-credentials");
     dependency.expires(Some(("the SAS token", left)));
@@ -194,7 +194,7 @@ impl Link {
     /// Takes the store's time for further requests, if it is far from the time `sent` in a refused
     /// one. Returns whether it has done so.
     fn adopt_store_time(&self, response: &Response, sent: Millis) -> bool {
-        let time = response.header("date").and_then(answer::time);
+        let time = response.header("date").and_then(http::time);
         let Some(time) = time.filter(|time| time.abs_diff(sent) > SKEW_MAX_MS) else {
             return false;
         };

@@ -5,8 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use crate::object_store::backend::{Object, Page};
-use crate::object_store::{Error, http, xml};
+use crate::object_store::{Error, http};
 use vltava_network::http::Response;
+use vltava_protocol::calendar;
 
 /// The size and the CRC-32C of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +127,7 @@ fn read_key(name: &Value, base: &str) -> Option<String> {
 }
 
 fn read_object(item: &Value, base: &str) -> Option<Object> {
-    let modified = xml::parse_time(item["updated"].as_str()?)?;
+    let modified = calendar::parse(item["updated"].as_str()?)?;
     Some(Object { key: read_key(&item["name"], base)?, size: size(item)?, modified })
 }
 

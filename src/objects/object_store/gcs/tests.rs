@@ -116,7 +116,7 @@ async fn a_list_must_be_whole_and_from_the_store() {
     with_store(&script, async |store| {
         let Page { objects, folders, .. } = store.list("t/").await.expect("a list");
         let objects: Vec<_> = objects.iter().map(|it| (&*it.key, it.size, it.modified)).collect();
-        assert_eq!((objects, folders), (vec![("t/a", 3, 7_000)], vec!["t/c/".to_owned()]));
+        assert_eq!((objects, folders), (vec![("t/a", 3, 7_123)], vec!["t/c/".to_owned()]));
         assert!(store.list("u/").await.is_err(), "the keys are outside the prefix");
     })
     .await;

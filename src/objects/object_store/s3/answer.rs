@@ -92,18 +92,11 @@ pub(super) fn receipt(answer: &Response) -> Receipt {
 
 /// The store's time, if it has rejected a request because of clock skew.
 pub(super) fn store_time(answer: &Response) -> Option<Millis> {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     if !has_code(answer, &["RequestTimeTooSkewed"]) {
         return None;
     }
-    xml::time(&String::from_utf8_lossy(&answer.body), "ServerTime").or_else(|| {
-        // `Sun, 06 Nov 1994 08:49:37 GMT`
-        let words: Vec<_> = answer.header("date")?.split(' ').collect();
-        let [_, day, month, year, time, "GMT"] = words[..] else { return None };
-        let month = MONTHS.iter().position(|name| *name == month)? + 1;
-        xml::parse_time(&format!("{year}{month:02}{day}{time}"))
-    })
+    xml::time(&String::from_utf8_lossy(&answer.body), "ServerTime")
+        .or_else(|| http::time(answer.header("date")?))
 }
 
 /// Whether the file may be missing: S3 does not tell that to users who may not list the bucket. An error about the key

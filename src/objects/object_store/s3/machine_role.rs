@@ -4,10 +4,11 @@
 
 use serde_json::Value;
 
+use super::Keys;
 use super::account::{Account, Variables};
-use super::{Keys, xml};
 use crate::object_store::Error;
 use crate::object_store::tokens::{Asked, Issued, Issuer, Named, Server, Setback};
+use vltava_protocol::calendar;
 
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -151,5 +152,5 @@ fn read_keys(answer: &Value) -> Option<Issued<Keys>> {
     let id = text("AccessKeyId")?.to_owned();
     let secret = text("SecretAccessKey")?.to_owned();
     let keys = Keys { id, secret, token: text("Token").map(str::to_owned) };
-    Some(keys.until(text("Expiration").and_then(xml::parse_time)))
+    Some(keys.until(text("Expiration").and_then(calendar::parse)))
 }
