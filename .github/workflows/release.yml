@@ -89,6 +89,13 @@ jobs:
           done
           sha256sum -- * >../SHA256SUMS
           mv ../SHA256SUMS .
+      - name: Sign the checksums
+        env:
+          KEY: ${{ secrets.SIGNING_KEY }}
+        run: |
+          [ -n "$KEY" ] || exit 0
+          (umask 077 && printenv KEY >"$RUNNER_TEMP/key")
+          ssh-keygen -q -Y sign -n vltava-release -f "$RUNNER_TEMP/key" release/SHA256SUMS
       - name: Attach the files to a draft
         env:
           GH_TOKEN: ${{ github.token }}
