@@ -196,7 +196,12 @@ impl Work<'_, '_> {
 
         let codec = header.codec().map_err(corrupt)?;
         // The batch is packed again for each reader, so speed counts for more than size.
-        let level = (codec == Codec::Zstd).then_some(1);
+        let level = match codec {
+            Codec::Zstd => Some(1),
+            // Level 1 uses fixed codes, and gives far more bytes.
+            Codec::Gzip => Some(2),
+            _ => None,
+        };
         let mut builder = BatchBuilder::like(header, Compression { codec, level })
             .last_offset(header.last_offset());
         self.is_changed = false;
