@@ -1,4 +1,5 @@
-//! Measures a whole node over loopback: single requests, pipelined requests, a waiting reader, a wide fetch, a start.
+//! Measures a whole node over loopback: single requests, pipelined requests, a waiting reader, a wide fetch,
+//! questions about many partitions, a start.
 //!
 //! The node is its own process, started from the bench profile's binary.
 //! `VLTAVA_BENCH_DIR` chooses the disk.
@@ -16,7 +17,11 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
+use vltava_protocol::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 
 use peer::{Peer, batch, frame, produce};
@@ -180,6 +185,47 @@ fn wide_fetch(c: &mut Criterion) {
     group.finish();
 }
 
+/// The questions of a monitor about partitions that have never had a record.
+fn idle_partitions(c: &mut Criterion) {
+    let dir = scratch();
+    let node = Node::start(dir.path());
+    let mut peer = node.connect();
+    // `cargo test` only checks that the benchmark runs.
+    let count = if cfg!(debug_assertions) { 50 } else { 5_000 };
+    let topic_id = peer.create("idle", vec![vec![1]; count as usize]);
+    peer.produce_when_led(topic_id, 0);
+
+    let offsets = |timestamp| {
+        let partitions = (0..count).map(|partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        });
+        let name = "idle".to_owned();
+        let topic =
+            ListOffsetsTopic { name, partitions: partitions.collect(), ..Default::default() };
+        frame(&ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() }, 9)
+    };
+    let sizes = frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4);
+
+    let mut group = c.benchmark_group("idle partitions");
+    group.throughput(Throughput::Elements(count as u64));
+    for (name, frame) in [
+        ("latest", offsets(-1)),
+        ("earliest", offsets(-2)),
+        ("by time", offsets(1)),
+        ("sizes", sizes),
+    ] {
+        group.bench_function(name, |b| {
+            b.iter(|| {
+                peer.send(&frame);
+                peer.receive().len()
+            });
+        });
+    }
+    group.finish();
+}
+
 fn start(c: &mut Criterion) {
     let dir = scratch();
     drop(Node::start(dir.path()));
@@ -200,5 +246,5 @@ fn start(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, one_at_a_time, full_pipes, long_poll, wide_fetch, start);
+criterion_group!(benches, one_at_a_time, full_pipes, long_poll, wide_fetch, idle_partitions, start);
 criterion_main!(benches);

@@ -107,8 +107,7 @@ impl PartitionView {
     }
 
     /// Finds the first record that has the greatest timestamp in a log without references.
-    #[cfg(test)]
-    pub(crate) fn offset_for_max_timestamp(&self) -> Result<Option<TimedOffset>, SearchError> {
+    pub fn offset_for_max_timestamp(&self) -> Result<Option<TimedOffset>, SearchError> {
         match self.max_timestamp()?.timestamp {
             NO_TIMESTAMP => Ok(None),
             timestamp => self.offset_for_timestamp(timestamp),

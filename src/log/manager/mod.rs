@@ -54,6 +54,20 @@ pub struct Discovered {
     pub kind: Directory,
 }
 
+/// What can be known about a log without opening it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogAtRest {
+    /// The bytes of its records.
+    pub size: u64,
+    /// Its end, if all its records are committed and that is certain.
+    pub end: Option<Offset>,
+}
+
+impl LogAtRest {
+    /// A log that has never had a record.
+    pub const BLANK: Self = Self { size: 0, end: Some(0) };
+}
+
 /// The log directories of a node.
 #[derive(Debug)]
 pub struct LogManager {
@@ -439,21 +453,29 @@ impl LogManager {
         self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(partition))
     }
 
-    /// The end of a topic's log that is not open, if all its records are committed and that is certain. Reads one small
-    /// file.
-    pub fn end_without_opening(
+    /// The size and the end of a topic's log that is not open. Reads names, lengths and one small file.
+    pub fn read_at_rest(
         &self,
         log_dir: usize,
         partition: &TopicPartition,
         id: TopicId,
-    ) -> Option<Offset> {
-        let dir = self.working_dir(log_dir)?;
-        let end = dir.checkpointed.lock().end_without_opening(partition, dir.clean_shutdown)?;
-        // The directory may belong to a deleted topic of the same name.
+    ) -> io::Result<LogAtRest> {
+        let dir = self.working_dir(log_dir).ok_or(io::ErrorKind::NotFound)?;
         let stored_id =
-            partition_metadata::read(&*self.files, &self.partition_path(log_dir, partition)?)
-                .ok()?;
-        (stored_id == Some(id)).then_some(end)
+            partition_metadata::read(&*self.files, &dir.path.join(names::partition(partition)));
+        let is_own = match stored_id {
+            // The directory belongs to a deleted topic of the same name.
+            Ok(Some(stored_id)) if stored_id != id => return Ok(LogAtRest { size: 0, end: None }),
+            Ok(Some(_)) => true,
+            Err(Error::Io(error)) if is_shortage(&error) => return Err(error),
+            Ok(None) | Err(_) => false,
+        };
+
+        let size = self.size_at_rest(log_dir, partition)?;
+        let end = dir.checkpointed.lock().end_without_opening(partition, dir.clean_shutdown);
+        // A stray takes the place of an empty log when that is opened.
+        let is_doubtful = end == Some(0) && (size > 0 || self.find_stray(partition, id).is_some());
+        Ok(LogAtRest { size, end: if is_own && !is_doubtful { end } else { None } })
     }
 
     /// Whether a partition's directory belongs to another topic than `id`, of the same name. Reads one small file,
@@ -490,7 +512,7 @@ impl LogManager {
     /// Whether a partition's directory has records, or files that wait for their removal. Opens no file.
     pub fn has_records(&self, log_dir: usize, partition: &TopicPartition) -> io::Result<bool> {
         let Some(path) = self.partition_path(log_dir, partition) else { return Ok(false) };
-        if self.dirs[log_dir].journal().is_some_and(|journal| journal.replay().has_entries(&path)) {
+        if self.awaits_replay(log_dir, partition) {
             return Ok(true);
         }
 

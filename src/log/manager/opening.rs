@@ -143,13 +143,20 @@ impl LogManager {
             .collect()
     }
 
-    /// Whether a damaged journal waits for the opening of this log. Never waits for the disk.
-    pub fn awaits_opening(&self, log_dir: usize, partition: &TopicPartition) -> bool {
+    /// Whether the last process's journal still has entries for this log. Never waits for the disk.
+    pub fn awaits_replay(&self, log_dir: usize, partition: &TopicPartition) -> bool {
         let Some(journal) = self.dirs.get(log_dir).and_then(|dir| dir.journal()) else {
             return false;
         };
         let Some(path) = self.partition_path(log_dir, partition) else { return false };
-        journal.replay().needs_recovery() && journal.replay().has_entries(&path)
+        journal.replay().has_entries(&path)
+    }
+
+    /// Whether a damaged journal waits for the opening of this log. Never waits for the disk.
+    pub fn awaits_opening(&self, log_dir: usize, partition: &TopicPartition) -> bool {
+        let journal = self.dirs.get(log_dir).and_then(|dir| dir.journal());
+        journal.is_some_and(|journal| journal.replay().needs_recovery())
+            && self.awaits_replay(log_dir, partition)
     }
 
     /// Fails if another partition's directory has this partition's name too, on a volume that ignores case.

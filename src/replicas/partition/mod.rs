@@ -54,10 +54,13 @@
 //! # Other files
 //!
 //! * `undo/` restores deleted records, `purge.rs` erases them, `shrinking.rs` frees their room on a full disk.
+//! * `at_rest.rs` answers for logs that are not open, and `bulk.rs` uses the disks for many replicas at once.
 //! * `encrypting.rs` encrypts the records that are older than their topic's master key.
 
 mod actor;
 pub mod append;
+pub mod at_rest;
+pub mod bulk;
 mod cleaner;
 pub mod cleaner_actor;
 mod collecting;

@@ -18,6 +18,7 @@ use super::actor::lifecycle::{Open, Rest};
 use super::actor::relocation::Handover;
 use super::actor::{Exchange, ExchangeWork, PartitionActor, WithLog};
 use super::append::Append;
+use super::at_rest::AtRest;
 use super::damage::Damage;
 use super::fence_refusals::FenceRefusals;
 use super::fitness::Fitness;
@@ -54,6 +55,7 @@ pub struct Replica {
     last_leader: Mutex<(NodeId, LeaderEpoch)>,
     /// Whether the log is open. Otherwise the view is empty or out of date.
     open: AtomicBool,
+    pub(super) at_rest: Mutex<AtRest>,
     view: Arc<PartitionView>,
     /// The high watermark at the last call of [`Replica::take_high_watermark_change`].
     checkpointed: AtomicI64,
@@ -114,6 +116,7 @@ impl Replica {
             last_leader: Mutex::new((NONE, NONE)),
 
             open: AtomicBool::new(false),
+            at_rest: Mutex::default(),
             checkpointed: AtomicI64::new(-1),
             settings: ArcSwap::from_pointee(settings),
             traffic: Arc::new(PartitionCounts::new(traffic)),

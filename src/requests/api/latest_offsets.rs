@@ -7,6 +7,7 @@ use vltava_client::offsets::{self, LATEST};
 use vltava_client::partition::Target;
 use vltava_protocol::error::ErrorCode;
 use vltava_protocol::types::{NodeId, Offset, TopicIdPartition};
+use vltava_replicas::partition::at_rest::prepare_views;
 
 /// Returns the high watermark of each of `partitions`. Each other leader is asked once.
 pub(super) async fn latest_offsets(
@@ -16,6 +17,10 @@ pub(super) async fn latest_offsets(
     let image = call.context.image();
     let mut results = BTreeMap::new();
     let mut elsewhere: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
+
+    let replicas = partitions.iter().flat_map(|id| call.context.replica(id));
+    prepare_views(call.context.logs.as_ref(), replicas.filter(|replica| replica.leads()).collect())
+        .await;
 
     // Answer the partitions that this node leads, and sort the others by their leaders.
     for id in partitions {
@@ -57,5 +62,5 @@ pub(super) async fn latest_offsets(
 async fn local_high_watermark(call: &Call, id: &TopicIdPartition) -> Result<Offset, ErrorCode> {
     let replica = call.context.replica(id)?;
     replica.check_leader(-1)?;
-    Ok(replica.view().await?.high_watermark())
+    Ok(replica.view_to_inspect().await?.high_watermark())
 }

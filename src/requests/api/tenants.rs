@@ -17,7 +17,7 @@ use super::permissions;
 use vltava_client::internal_topic::for_each_record;
 use vltava_metadata::{Image, tenants};
 use vltava_protocol::tenants::{DISK, Tenant};
-use vltava_protocol::types::{NodeId, TopicIdPartition, host_port};
+use vltava_protocol::types::{NodeId, host_port};
 use vltava_replicas::partition::replica::Replica;
 use vltava_runtime::blocking::spawn_blocking;
 use vltava_runtime::together::together;
@@ -31,8 +31,6 @@ const UNPACKED_MAX: usize = 1 << 20;
 /// The longest key that is parsed to find out whether its record is a note of `vltava apply`.
 const NOTE_KEY_BYTES_MAX: usize = 4 << 10;
 
-type SizesAtRest = BTreeMap<TopicIdPartition, u64>;
-
 /// A broker's knowledge of the tenants.
 #[derive(Default)]
 pub struct Tenants {
@@ -44,8 +42,6 @@ pub struct Tenants {
     refusing: Mutex<Vec<Arc<Replica>>>,
     /// The tenants that are at their limit on some broker, each with the bytes that it may still write to free space.
     full: Mutex<BTreeMap<String, u64>>,
-    /// The sizes of the tenants' logs that have not been opened since the start. They cannot change.
-    at_rest: Mutex<SizesAtRest>,
     /// Held during a measurement, so that an older one cannot overwrite a newer one.
     measuring: tokio::sync::Mutex<()>,
     /// Set by the measurement that precedes the broker's first request.
@@ -204,14 +200,8 @@ async fn ask_others(context: &Context, image: &Image) {
     last_answers.retain(|id, _| others.iter().any(|broker| broker.id == *id));
 }
 
-/// The bytes of a replica's log. The size of a log that has not been opened is in `known`, or else
-/// is read from the disk, and is noted in `at_rest` for the next measurement.
-fn size(
-    context: &Context,
-    replica: &Replica,
-    known: &SizesAtRest,
-    at_rest: &mut SizesAtRest,
-) -> u64 {
+/// The bytes of a replica's log. May wait for the disk, if the log is closed.
+fn size(context: &Context, replica: &Replica) -> u64 {
     let in_view = replica.shared_view().size();
     if in_view > 0 || replica.open_view().is_some() {
         return in_view;
@@ -221,11 +211,9 @@ fn size(
         if replica.is_offline() || replica.device().is_stuck() {
             return None;
         }
-        context.logs.as_ref()?.size_at_rest(replica.log_dir(), &replica.name).ok()
+        replica.read_at_rest(context.logs.as_ref()?)
     };
-    let Some(bytes) = known.get(&replica.id).copied().or_else(on_disk) else { return 0 };
-    at_rest.insert(replica.id, bytes);
-    bytes
+    replica.at_rest().or_else(on_disk).map_or(0, |log| log.size)
 }
 
 /// Measures what each tenant in `limits` uses on this broker, and marks the replicas that must
@@ -235,15 +223,12 @@ fn apply_limits(context: &Context, image: &Image, mut limits: Vec<Tenant>) {
     let state = &context.tenants;
     let mut refusing = BTreeMap::new();
     let mut new_allowances = BTreeMap::new();
-    let mut at_rest = state.at_rest.lock();
-    let known = std::mem::take(&mut *at_rest);
     for tenant in &mut limits {
         let replicas: Vec<_> = tenants::topics(image, &tenant.prefix)
             .flat_map(|topic| topic.registrations())
             .filter_map(|(id, registration)| Some((context.partitions.get(&id)?, registration)))
             .collect();
-        tenant.bytes =
-            replicas.iter().map(|(replica, _)| size(context, replica, &known, &mut at_rest)).sum();
+        tenant.bytes = replicas.iter().map(|(replica, _)| size(context, replica)).sum();
         tenant.partitions = tenants::partitions(image, &tenant.prefix);
         let Some(limit) = tenant.bytes_max else { continue };
 

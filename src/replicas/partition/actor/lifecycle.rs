@@ -6,8 +6,10 @@ use actix::{ActorContext, AsyncContext, Context, Handler};
 use tokio::sync::oneshot;
 
 use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
+use crate::partition::at_rest::AtRest;
 use crate::partition::status::Cause;
 use vltava_log::Log;
+use vltava_log::manager::LogAtRest;
 use vltava_protocol::error::{Error, ErrorCode};
 use vltava_protocol::types::Offset;
 use vltava_runtime::supervision::Stop;
@@ -27,6 +29,7 @@ impl PartitionActor {
             return true;
         }
 
+        *self.spec.replica.at_rest.lock() = AtRest::InUse;
         let spec = self.spec.clone();
         // If an earlier actor had the log open and failed, this is where the log ended then;
         // otherwise 0. `on_opened` uses it to notice that records were lost.
@@ -164,6 +167,7 @@ impl Handler<Rest> for PartitionActor {
         match std::mem::replace(&mut self.state, State::AtRest) {
             State::Open(log) if log.is_blank() && !is_used => {
                 (self.spec.closed)(&self.spec.replica, &log);
+                *self.spec.replica.at_rest.lock() = AtRest::Known(LogAtRest::BLANK);
                 self.spec.replica.set_open(false);
                 log.drop_blank();
             }

@@ -32,6 +32,7 @@ use vltava_protocol::wire::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use vltava_replicas::partition::at_rest;
 use vltava_replicas::partition::future_log::Move;
 use vltava_replicas::partition::log_ends::Surveyor;
 use vltava_replicas::partition::replica::Replica;
@@ -226,7 +227,7 @@ async fn describe(
     }
 
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (replica, size) in sizes(logs, dir, replicas).await {
+    for (replica, size) in sizes(logs, replicas).await {
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: replica.name.partition,
             partition_size: i64::try_from(size).unwrap_or(i64::MAX),
@@ -263,13 +264,8 @@ async fn describe(
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
 }
 
-/// The replicas' sizes in bytes, without those whose log cannot be read. A closed log is not opened: the sizes of its
-/// files are read on another thread, one partition at a time.
-async fn sizes(
-    logs: &Arc<LogManager>,
-    dir: &LogDir,
-    replicas: Vec<Arc<Replica>>,
-) -> Vec<(Arc<Replica>, u64)> {
+/// The replicas' sizes in bytes, without those whose log cannot be read. A closed log is not opened.
+async fn sizes(logs: &Arc<LogManager>, replicas: Vec<Arc<Replica>>) -> Vec<(Arc<Replica>, u64)> {
     let mut sized = Vec::new();
     let mut closed = Vec::new();
     for replica in replicas {
@@ -280,17 +276,8 @@ async fn sizes(
         }
     }
 
-    let logs = logs.clone();
-    let sized_at_rest = dir.device().run(move || {
-        closed
-            .into_iter()
-            .filter_map(|replica| {
-                let size = logs.size_at_rest(replica.log_dir(), &replica.name).ok()?;
-                Some((replica, size))
-            })
-            .collect::<Vec<_>>()
-    });
-    sized.extend(sized_at_rest.await.unwrap_or_default());
+    let at_rest = at_rest::read_all(logs, closed).await;
+    sized.extend(at_rest.into_iter().map(|(replica, log)| (replica, log.size)));
     sized
 }
 

@@ -16,6 +16,11 @@ use vltava_protocol::wire::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
+use vltava_replicas::partition::at_rest::prepare_views;
+use vltava_runtime::together::together;
+
+/// How many partitions are asked at a time. Their threads then wake once for all of them.
+const ASKED_MAX: usize = 64;
 
 /// Describes the producers of each requested partition. The error of a topic is repeated for its
 /// partitions.
@@ -27,19 +32,34 @@ pub(crate) async fn handle(
         (topic.name.clone(), &mut topic.partition_indexes)
     });
 
-    let mut response = DescribeProducersResponse::default();
-    for topic in request.topics {
+    let mut asked = Vec::new();
+    let mut replicas = Vec::new();
+    for topic in &request.topics {
         let granted = call.check(&permissions::DESCRIBE_PRODUCERS, &topic.name).await;
         let topic_id_or_error =
             granted.map_err(ApiError::from).and_then(|()| topic_id(&call, &topic.name));
-
-        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-        for partition in topic.partition_indexes {
-            partitions.push(partition_response(&call, &topic_id_or_error, partition).await);
+        for &partition in &topic.partition_indexes {
+            if let Ok(topic_id) = topic_id_or_error {
+                replicas.extend(call.context.replica(&TopicIdPartition { topic_id, partition }));
+            }
+            asked.push((topic_id_or_error.clone(), partition));
         }
-        response.topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }
-    response
+    prepare_views(call.context.logs.as_ref(), replicas).await;
+
+    let mut answers = Vec::with_capacity(asked.len());
+    for chunk in asked.chunks(ASKED_MAX) {
+        let asking = chunk.iter().map(|(id, partition)| partition_response(&call, id, *partition));
+        answers.extend(together(asking).await);
+    }
+
+    let mut answers = answers.into_iter();
+    let topics = request.topics.into_iter().map(|topic| TopicResponse {
+        partitions: answers.by_ref().take(topic.partition_indexes.len()).collect(),
+        name: topic.name,
+        ..Default::default()
+    });
+    DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
 }
 
 /// Lists the producers of one partition, or repeats the error of its topic.
@@ -71,6 +91,9 @@ fn topic_id(call: &Call, name: &str) -> Result<Uuid, ApiError> {
 async fn describe(call: &Call, id: TopicIdPartition) -> Result<Vec<ProducerState>, ErrorCode> {
     let replica = call.context.replica(&id)?;
     replica.check_epoch(NONE)?;
+    if replica.view_to_inspect().await?.producers() == 0 {
+        return Ok(Vec::new());
+    }
     replica
         .with_log(|log| log.active_producers().map(|(id, entry)| state(id, entry)).collect())
         .await

@@ -389,7 +389,7 @@ pub(super) fn refer_to_nearby_replica(
     replica.check_reader(wanted.leader_epoch, false).ok()?;
     let preferred_read_replica =
         fetch_nearby::replica_in(call, replica, rack, wanted.fetch_offset)?;
-    let view = replica.open_view()?;
+    let view = replica.known_view()?;
     Some(Read::without_records(PartitionData {
         partition_index: wanted.partition,
         high_watermark: view.high_watermark(),
@@ -428,7 +428,13 @@ async fn try_read(
 ) -> Result<(), ErrorCode> {
     let leader_epoch = replica.check_reader(wanted.leader_epoch, limits.from_any_replica)?;
     let from = wanted.fetch_offset;
-    let Some(view) = fetch_cold::open(replica, &mut loader).await? else {
+    // A consumer waits for the first record of a log without opening it.
+    let known = if from == 0 && limits.follower.is_none() { replica.known_view() } else { None };
+    let view = match known {
+        None => fetch_cold::open(replica, &mut loader).await?,
+        known => known,
+    };
+    let Some(view) = view else {
         read.remainder = Remainder::Opening;
         return Ok(());
     };

@@ -12,6 +12,9 @@
 //! A consumer sees committed records. Followers (`replica_id` ≥ 0) and debugging tools (−2) see the whole log, and the
 //! latter may ask any replica.
 //!
+//! No partition makes a trip to another thread of its own. A log that has never had a record is not opened, nor is one
+//! that was closed cleanly and is only asked for its end.
+//!
 //! Without remote storage −4 equals −2, and −5 and −6 find nothing. With it, searches by time run side by side until
 //! `timeout_ms` (v10) is over: then REQUEST_TIMED_OUT. Unlike Kafka's, −3 searches the remote
 //! segments too, and never names a deleted record.
@@ -23,12 +26,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::list_offsets_search::{Search, run_locally};
 use crate::api::context::Call;
 use crate::api::schemas::CLIENT_PREFIX;
 use crate::api::tables::is_encrypted;
 use crate::api::{deadline, isolation, permissions};
 use vltava_client::identity;
-use vltava_log::lookup::{SearchError, TimedOffset};
 use vltava_log::removals::Removals;
 use vltava_log::view::PartitionView;
 use vltava_protocol::error::ErrorCode;
@@ -38,15 +41,13 @@ use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
+use vltava_replicas::partition::at_rest;
 use vltava_replicas::partition::replica::Replica;
-use vltava_replicas::partition::table::PartitionTable;
-use vltava_replicas::remote_read::readers::Readers;
-use vltava_replicas::remote_read::{Remote, first_since, first_with_max_timestamp};
 use vltava_runtime::together::together;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
+pub(super) const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
@@ -59,36 +60,80 @@ const DEBUGGER: i32 = -2;
 /// The most partitions of a request that are searched in remote storage at once.
 const SEARCHES_MAX: usize = 32;
 
-/// The partition table and the remote readers, which a search by timestamp needs.
-type Storage<'a> = (&'a PartitionTable, &'a Arc<Readers>);
-
 /// An offset with its record's timestamp and leader epoch; −1 if there is none.
-struct Found {
-    offset: i64,
-    timestamp: i64,
-    leader_epoch: i32,
+#[derive(Clone, Copy)]
+pub(super) struct Found {
+    pub(super) offset: i64,
+    pub(super) timestamp: i64,
+    pub(super) leader_epoch: i32,
 }
 
-const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
+pub(super) const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
 
-/// A search that may have to wait for remote storage, with the place of its result in the response.
-struct RemoteSearch<'a> {
-    topic_index: usize,
-    partition_index: usize,
-    topic_id: Uuid,
+/// What can be said about a partition from memory.
+enum Lookup {
+    Found(Found),
+    /// The records must be searched.
+    Search(Search),
+}
+
+/// One partition of the request.
+struct Entry<'a> {
+    id: TopicIdPartition,
     wanted: &'a ListOffsetsPartition,
+    /// The answer. It is `None` while it is still to be found.
+    found: Option<Result<Found, ErrorCode>>,
 }
 
-/// Answers the partitions that need only the local log one after the other, and then those that may
+/// The parts of a request that hold for all its partitions.
+struct Lister<'a> {
+    call: &'a Call,
+    read_committed: bool,
+    replica_id: i32,
+}
+
+/// Answers what it can from memory, then searches the local logs together, and then those that may
 /// need remote storage side by side.
 pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let mut response = ListOffsetsResponse::default();
-    let isolation = isolation::is_read_committed(request.isolation_level);
-    let read_committed = isolation == Ok(true);
-    let replica_id = request.replica_id;
-    let repeated = repeated(&request);
-    let mut remote_searches = Vec::new();
+    let read_committed = isolation::is_read_committed(request.isolation_level) == Ok(true);
+    let lister = Lister { call: &call, read_committed, replica_id: request.replica_id };
+    let mut entries = entries(&call, &request).await;
 
+    let mut searches = Vec::new();
+    let mut closed = Vec::new();
+    for entry in entries.iter_mut().filter(|entry| entry.found.is_none()) {
+        match lister.replica(entry) {
+            Ok(replica) if lister.needs_disk(&replica, entry) => closed.push((entry, replica)),
+            replica => lister.advance(entry, replica, &mut searches).await,
+        }
+    }
+    if !closed.is_empty() {
+        Box::pin(lister.prepare_logs(&closed)).await;
+        for (entry, _) in closed {
+            // The leader may have changed meanwhile.
+            let replica = lister.replica(entry);
+            lister.advance(entry, replica, &mut searches).await;
+        }
+    }
+    if !searches.is_empty() {
+        Box::pin(lister.search(searches, remote_deadline(&call, &request))).await;
+    }
+
+    let mut answers = entries.iter().map(|entry| lister.answer(entry));
+    let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
+        name: topic.name.clone(),
+        partitions: answers.by_ref().take(topic.partitions.len()).collect(),
+        ..Default::default()
+    });
+    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+/// The partitions of all topics of the request, in its order. Those that are refused have their error.
+async fn entries<'a>(call: &Call, request: &'a ListOffsetsRequest) -> Vec<Entry<'a>> {
+    let isolation = isolation::is_read_committed(request.isolation_level);
+    let repeated = repeated(request);
+    let mut entries =
+        Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
         // A broker that writes the topic to an Iceberg table reads with a right on the cluster.
@@ -99,81 +144,204 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
         };
         let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
 
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in &topic.partitions {
-            let found = if let Err(code) = isolation.and(granted) {
-                Err(code)
+            let refusal = if let Err(code) = isolation.and(granted) {
+                Some(code)
             } else if repeated.is_some_and(|repeated| repeated.contains(&wanted.partition_index)) {
-                Err(ErrorCode::InvalidRequest)
-            } else if needs_remote(&call, topic_id, wanted) {
-                remote_searches.push(RemoteSearch {
-                    topic_index: response.topics.len(),
-                    partition_index: partitions.len(),
-                    topic_id,
-                    wanted,
-                });
-                // A placeholder, which is replaced if the search ends in time.
-                Err(ErrorCode::RequestTimedOut)
+                Some(ErrorCode::InvalidRequest)
+            } else if !is_in_version(wanted.timestamp, call.version) {
+                Some(ErrorCode::UnsupportedVersion)
             } else {
-                find(&call, topic_id, wanted, read_committed, replica_id).await
+                None
             };
-
-            // A follower that asks for the log's start also learns why the log starts there.
-            let is_for_follower = found.is_ok() && wanted.timestamp == EARLIEST && replica_id >= 0;
-            let mut answer = answer(call.version, wanted, found);
-            if is_for_follower && let Some(removals) = removals(&call, topic_id, wanted) {
-                answer.unknown_tags.push(tag::REMOVALS, &removals.encode());
-            }
-            partitions.push(answer);
-        }
-        response.topics.push(ListOffsetsTopicResponse {
-            name: topic.name.clone(),
-            partitions,
-            ..Default::default()
-        });
-    }
-
-    // Run the remote searches, and write each result over its placeholder.
-    let end = remote_deadline(&call, &request);
-    for chunk in remote_searches.chunks(SEARCHES_MAX) {
-        let searches = chunk.iter().map(async |search| {
-            let finding = find(&call, search.topic_id, search.wanted, read_committed, replica_id);
-            deadline::until(end, finding).await
-        });
-        for (search, found) in chunk.iter().zip(together(searches).await) {
-            if found.is_none() {
-                call.context.metrics.tiering.expired_list_offsets.fetch_add(1, Ordering::Relaxed);
-            }
-            let found = found.unwrap_or(Err(ErrorCode::RequestTimedOut));
-            response.topics[search.topic_index].partitions[search.partition_index] =
-                answer(call.version, search.wanted, found);
+            let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
+            entries.push(Entry { id, wanted, found: refusal.map(Err) });
         }
     }
-    response
+    entries
+}
+
+/// Whether this version of the API has `timestamp`. Each special value exists only from some version on.
+const fn is_in_version(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        MAX_TIMESTAMP => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
+        EARLIEST_PENDING_UPLOAD => version >= 11,
+        _ => timestamp >= EARLIEST,
+    }
+}
+
+impl Lister<'_> {
+    /// The replica of `entry`, if this node may answer for it.
+    fn replica(&self, entry: &Entry<'_>) -> Result<Arc<Replica>, ErrorCode> {
+        let replica = self.call.context.replica(&entry.id)?;
+        match self.replica_id {
+            // A debugging tool may ask any replica, and all others only the leader.
+            DEBUGGER => replica.check_epoch(entry.wanted.current_leader_epoch)?,
+            _ => replica.check_leader(entry.wanted.current_leader_epoch)?,
+        }
+        Ok(replica)
+    }
+
+    /// The answer for `timestamp` in a closed log, if it is in memory.
+    fn found_at_rest(&self, replica: &Replica, timestamp: i64) -> Option<Found> {
+        // A closed log may have an open transaction.
+        if self.replica_id != CONSUMER || self.read_committed || timestamp != LATEST {
+            return None;
+        }
+        let offset = replica.at_rest()?.end?;
+        Some(Found { offset, timestamp: -1, leader_epoch: replica.leader_epoch() })
+    }
+
+    /// Whether the replica's log is closed, and the answer for `entry` is not in memory.
+    fn needs_disk(&self, replica: &Replica, entry: &Entry<'_>) -> bool {
+        self.found_at_rest(replica, entry.wanted.timestamp).is_none()
+            && replica.known_view().is_none()
+    }
+
+    /// Does the work on the disks that the `closed` logs need, for all at once: reads their
+    /// directories, and opens the logs for which that is not enough.
+    async fn prepare_logs(&self, closed: &[(&mut Entry<'_>, Arc<Replica>)]) {
+        if let Some(logs) = &self.call.context.logs {
+            at_rest::read_all(logs, closed.iter().map(|(_, replica)| replica.clone())).await;
+        }
+        let to_open = closed.iter().filter(|(entry, replica)| self.needs_disk(replica, entry));
+        at_rest::open_all(&Vec::from_iter(to_open.map(|(_, replica)| replica.clone()))).await;
+    }
+
+    /// Gives `entry` its answer, or adds it to the `searches`.
+    async fn advance<'e, 'r>(
+        &self,
+        entry: &'e mut Entry<'r>,
+        replica: Result<Arc<Replica>, ErrorCode>,
+        searches: &mut Vec<(&'e mut Entry<'r>, Search)>,
+    ) {
+        match self.find(replica, entry.wanted.timestamp).await {
+            Ok(Lookup::Found(found)) => entry.found = Some(Ok(found)),
+            Ok(Lookup::Search(search)) => searches.push((entry, search)),
+            Err(code) => entry.found = Some(Err(code)),
+        }
+    }
+
+    /// Finds the offset for `timestamp`, unless that takes a search.
+    async fn find(
+        &self,
+        replica: Result<Arc<Replica>, ErrorCode>,
+        timestamp: i64,
+    ) -> Result<Lookup, ErrorCode> {
+        let replica = replica?;
+        // A schema registry reads its topic up to this offset before it answers that a schema does not
+        // exist. A replaced leader's offset would be too low, so the leadership is confirmed first.
+        let client_id = self.call.client_id.as_deref();
+        if client_id.is_some_and(|id| id.starts_with(CLIENT_PREFIX)) && !replica.still_leads().await
+        {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+
+        let lookup = match self.found_at_rest(&replica, timestamp) {
+            Some(found) => Lookup::Found(found),
+            None => {
+                let view = replica.view_to_inspect().await?;
+                let from_client = self.replica_id == CONSUMER;
+                look_up(&replica, view, timestamp, self.read_committed, from_client)?
+            }
+        };
+        match lookup {
+            Lookup::Found(found) => {
+                self.confirm(&replica, timestamp, found).await.map(Lookup::Found)
+            }
+            search => Ok(search),
+        }
+    }
+
+    /// Runs the `searches`, and gives each entry its result. Waits for remote storage until `end`.
+    async fn search(&self, searches: Vec<(&mut Entry<'_>, Search)>, end: Instant) {
+        let (mut remote, local): (Vec<_>, Vec<_>) =
+            searches.into_iter().partition(|(_, search)| search.is_remote());
+
+        let results = run_locally(&Vec::from_iter(local.iter().map(|(_, search)| search))).await;
+        for ((entry, search), result) in local.into_iter().zip(results) {
+            // The topic may have become tiered meanwhile, and its segments may have moved.
+            if search.is_remote() {
+                remote.push((entry, search));
+            } else {
+                entry.found = Some(self.confirm_search(&search, result).await);
+            }
+        }
+
+        let context = &self.call.context;
+        for chunk in remote.chunks_mut(SEARCHES_MAX) {
+            let searching = chunk.iter_mut().map(async |(entry, search)| {
+                let finding = async {
+                    let result = search.run(&context.partitions, &context.readers).await;
+                    self.confirm_search(search, result).await
+                };
+                entry.found = deadline::until(end, finding).await;
+                if entry.found.is_none() {
+                    context.metrics.tiering.expired_list_offsets.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+            together(searching).await;
+        }
+    }
+
+    async fn confirm_search(
+        &self,
+        search: &Search,
+        result: Result<Found, ErrorCode>,
+    ) -> Result<Found, ErrorCode> {
+        self.confirm(&search.replica, search.timestamp, result?).await
+    }
+
+    /// Checks that the caller may be told what was `found` for `timestamp`.
+    async fn confirm(
+        &self,
+        replica: &Arc<Replica>,
+        timestamp: i64,
+        found: Found,
+    ) -> Result<Found, ErrorCode> {
+        // Some clients send a replica id too.
+        if self.replica_id != DEBUGGER
+            && skips_missing_records(replica, timestamp, found.offset).await
+            && !replica.has_follower(self.replica_id)
+        {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
+        // A broker that writes the topic to an Iceberg table reads up to this offset, and encrypted
+        // records must not get into a table. Encryption is checked after the offset is known, so that
+        // no record before the offset can have been encrypted since the check.
+        if self.call.is_table_writer() && is_encrypted(replica).await? {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        Ok(found)
+    }
+
+    /// The part of the response for `entry`. One without an answer has run out of time.
+    fn answer(&self, entry: &Entry<'_>) -> ListOffsetsPartitionResponse {
+        let found = entry.found.unwrap_or(Err(ErrorCode::RequestTimedOut));
+        let mut answer = answer(self.call.version, entry.wanted, found);
+
+        // A follower that asks for the log's start also learns why the log starts there.
+        let is_for_follower =
+            found.is_ok() && entry.wanted.timestamp == EARLIEST && self.replica_id >= 0;
+        if is_for_follower && let Some(removals) = removals(self.call, &entry.id) {
+            answer.unknown_tags.push(tag::REMOVALS, &removals.encode());
+        }
+        answer
+    }
 }
 
 /// The reasons for a log's start, if the caller is a node of Vltava. The replica id alone does not
 /// show that, because some clients send one too.
-fn removals(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> Option<Removals> {
+fn removals(call: &Call, id: &TopicIdPartition) -> Option<Removals> {
     let is_vltava = call.session.software.get().is_some_and(|(name, _)| identity::is_own(name));
     // Versions before 6 have no tagged fields.
     if !is_vltava || call.version < 6 {
         return None;
     }
-    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
-    let view = call.context.partitions.get(&id)?.open_view()?;
+    let view = call.context.partitions.get(id)?.known_view()?;
     Some(Removals { bytes: Some(view.size()), ..view.removals() })
-}
-
-/// Whether the answer may wait for remote storage.
-fn needs_remote(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> bool {
-    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
-    (wanted.timestamp >= 0 || wanted.timestamp == MAX_TIMESTAMP)
-        && call
-            .context
-            .partitions
-            .get(&id)
-            .is_some_and(|replica| replica.is_diskless() || replica.is_tiered())
 }
 
 /// The end of the wait for remote storage.
@@ -187,6 +355,16 @@ fn remote_deadline(call: &Call, request: &ListOffsetsRequest) -> Instant {
 
 /// The partitions of each topic that the request names more than once. Kafka refuses those.
 fn repeated(request: &ListOffsetsRequest) -> HashMap<&str, HashSet<i32>> {
+    // Most requests name each topic once, with its partitions in order. That spares hashing them.
+    let mut names = HashSet::with_capacity(request.topics.len());
+    let is_in_order = request.topics.iter().all(|topic| {
+        names.insert(&topic.name)
+            && topic.partitions.is_sorted_by(|a, b| a.partition_index < b.partition_index)
+    });
+    if is_in_order {
+        return HashMap::new();
+    }
+
     let mut seen = HashSet::new();
     let mut repeated: HashMap<_, HashSet<_>> = HashMap::new();
     for topic in &request.topics {
@@ -208,6 +386,9 @@ fn answer(
 ) -> ListOffsetsPartitionResponse {
     let (code, found) = match found {
         Ok(found) => (ErrorCode::None, found),
+        Err(ErrorCode::OffsetNotAvailable) if version < 5 => {
+            (ErrorCode::LeaderNotAvailable, NOTHING)
+        }
         Err(code) => (code, NOTHING),
     };
     ListOffsetsPartitionResponse {
@@ -218,73 +399,6 @@ fn answer(
         leader_epoch: if version >= 4 { found.leader_epoch } else { NOTHING.leader_epoch },
         ..Default::default()
     }
-}
-
-/// Checks that this node may answer for the partition, and finds the offset that `wanted` asks for.
-async fn find(
-    call: &Call,
-    topic_id: Uuid,
-    wanted: &ListOffsetsPartition,
-    read_committed: bool,
-    replica_id: i32,
-) -> Result<Found, ErrorCode> {
-    // Each special timestamp exists only from some version of the API on.
-    let least_version = match wanted.timestamp {
-        MAX_TIMESTAMP => 7,
-        EARLIEST_LOCAL => 8,
-        LATEST_TIERED => 9,
-        EARLIEST_PENDING_UPLOAD => 11,
-        below if below < EARLIEST_PENDING_UPLOAD => return Err(ErrorCode::UnsupportedVersion),
-        _ => 0,
-    };
-    if call.version < least_version {
-        return Err(ErrorCode::UnsupportedVersion);
-    }
-
-    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
-    let replica = call.context.replica(&id)?;
-    match replica_id {
-        // A debugging tool may ask any replica, and all others only the leader.
-        DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
-        _ => replica.check_leader(wanted.current_leader_epoch)?,
-    }
-
-    // A schema registry reads its topic up to this offset before it answers that a schema does not
-    // exist. A replaced leader's offset would be too low, so the leadership is confirmed first.
-    let is_registry = call.client_id.as_deref().is_some_and(|id| id.starts_with(CLIENT_PREFIX));
-    if is_registry && !replica.still_leads().await {
-        return Err(ErrorCode::NotLeaderOrFollower);
-    }
-
-    // Monitors ask for the ends of all partitions, which should not open every idle log.
-    let from_client = replica_id == CONSUMER;
-    if from_client && !read_committed && wanted.timestamp == LATEST {
-        let leader_epoch = replica.leader_epoch();
-        if let Some(offset) = end_without_opening(call, &replica).await {
-            return Ok(Found { offset, timestamp: -1, leader_epoch });
-        }
-    }
-
-    let storage = (&*call.context.partitions, &call.context.readers);
-    let mut found = look_up(storage, &replica, wanted.timestamp, read_committed, from_client).await;
-    // Some clients send a replica id too.
-    if replica_id != DEBUGGER
-        && let Ok(Found { offset, .. }) = found
-        && skips_missing_records(&replica, wanted.timestamp, offset).await
-        && !replica.has_follower(replica_id)
-    {
-        found = Err(ErrorCode::OffsetNotAvailable);
-    }
-    // A broker that writes the topic to an Iceberg table reads up to this offset, and encrypted
-    // records must not get into a table. Encryption is checked after the offset is known, so that
-    // no record before the offset can have been encrypted since the check.
-    if call.is_table_writer() && found.is_ok() && is_encrypted(&replica).await? {
-        return Err(ErrorCode::PolicyViolation);
-    }
-    found.map_err(|code| match code {
-        ErrorCode::OffsetNotAvailable if call.version < 5 => ErrorCode::LeaderNotAvailable,
-        code => code,
-    })
 }
 
 /// Whether the right answer for `timestamp` may be a record before `offset`, which this log lacks
@@ -298,34 +412,15 @@ async fn skips_missing_records(replica: &Replica, timestamp: i64, offset: Offset
         || replica.check_holes(offset - 1..offset, is_for_follower).await.is_err()
 }
 
-/// The end of a partition whose log is not open, if that is known without opening it: monitors ask for the ends of all
-/// partitions.
-async fn end_without_opening(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
-    let logs = call.context.logs.clone()?;
-    if replica.open_view().is_some() {
-        return None;
-    }
-    let closed = replica.clone();
-    let read_end =
-        move || logs.end_without_opening(closed.log_dir(), &closed.name, closed.id.topic_id);
-    replica.device().run(read_end).await.ok().flatten()
-}
-
-/// Finds the offset for a `timestamp` or a special value in the replica's log. `from_client` is set
-/// for consumers, which see only committed records. `storage` has the node's partition table and its
-/// readers of remote storage, which a search by time needs.
-async fn look_up(
-    storage: Storage<'_>,
+/// Finds the offset for a `timestamp` or a special value in the `view` of the replica's log.
+/// `from_client` is set for consumers, which see only committed records.
+fn look_up(
     replica: &Arc<Replica>,
+    view: Arc<PartitionView>,
     timestamp: i64,
     read_committed: bool,
     from_client: bool,
-) -> Result<Found, ErrorCode> {
-    let view = match replica.open_view() {
-        Some(view) => view,
-        None => replica.device().unless_stuck(replica.view()).await??,
-    };
-
+) -> Result<Lookup, ErrorCode> {
     // Until a new leader knows the committed offset, its high watermark may be lower than an offset that consumers saw
     // from the last leader. This flag is read first, because the high watermark may rise meanwhile.
     let knows_committed = !from_client || replica.knows_committed();
@@ -343,30 +438,28 @@ async fn look_up(
         leader_epoch: view.epoch_for_offset(offset).unwrap_or(-1),
     };
 
-    match timestamp {
-        LATEST if !knows_committed => Err(ErrorCode::OffsetNotAvailable),
+    let found = match timestamp {
+        LATEST if !knows_committed => return Err(ErrorCode::OffsetNotAvailable),
         LATEST => {
             let leader_epoch = view.latest_epoch().map_or(-1, |entry| entry.epoch);
-            Ok(Found { offset: end, timestamp: -1, leader_epoch })
+            Found { offset: end, timestamp: -1, leader_epoch }
         }
-        EARLIEST => Ok(with_epoch(view.log_start_offset())),
-        EARLIEST_LOCAL if replica.is_tiered() => Ok(with_epoch(view.local_start_offset())),
-        EARLIEST_LOCAL => Ok(with_epoch(view.log_start_offset())),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !replica.is_tiered() => Ok(NOTHING),
-        LATEST_TIERED => Ok(with_epoch(view.highest_remote_offset().unwrap_or(-1))),
-        EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, with_epoch)),
+        EARLIEST => with_epoch(view.log_start_offset()),
+        EARLIEST_LOCAL if replica.is_tiered() => with_epoch(view.local_start_offset()),
+        EARLIEST_LOCAL => with_epoch(view.log_start_offset()),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !replica.is_tiered() => NOTHING,
+        LATEST_TIERED => with_epoch(view.highest_remote_offset().unwrap_or(-1)),
+        EARLIEST_PENDING_UPLOAD => pending_upload(&view).map_or(NOTHING, with_epoch),
         _ => {
             // A search by time, or for the record with the highest timestamp.
-            let found = search(storage, replica, &view, timestamp).await?;
-            // A record beyond the high watermark may turn out to be committed, so "nothing" could
-            // be wrong.
-            if !knows_committed && found.is_none_or(|found| found.offset >= end) {
-                return Err(ErrorCode::OffsetNotAvailable);
+            let search = Search { replica: replica.clone(), view, timestamp, end, knows_committed };
+            if search.is_remote() || search.view.size() > 0 {
+                return Ok(Lookup::Search(search));
             }
-            // A record at or after `end` is not visible to the caller, and counts as not found.
-            Ok(below(found, end))
+            search.outcome(None)?
         }
-    }
+    };
+    Ok(Lookup::Found(found))
 }
 
 /// The first offset that is not uploaded to remote storage; none if there are remote segments, but the node does not
@@ -376,64 +469,6 @@ fn pending_upload(view: &PartitionView) -> Option<Offset> {
     match view.highest_remote_offset() {
         Some(highest @ 0..) => Some(start.max(highest + 1)),
         _ => (view.local_start_offset() <= start).then_some(start),
-    }
-}
-
-/// Searches the local and remote segments for the first record at or after `timestamp`, or, for
-/// [`MAX_TIMESTAMP`], for the record with the highest timestamp. That is slow,
-/// so it does not run on the connection's thread.
-async fn search(
-    storage: Storage<'_>,
-    replica: &Arc<Replica>,
-    view: &Arc<PartitionView>,
-    timestamp: i64,
-) -> Result<Option<TimedOffset>, ErrorCode> {
-    let (table, readers) = storage;
-    let on_error = |error: &SearchError| repair_or_report(storage, replica, view, error);
-    // The search future is boxed, because it is large, and most requests only ask for a log's start or end.
-    let searching = Box::pin(async {
-        match timestamp {
-            MAX_TIMESTAMP => first_with_max_timestamp(table, (replica, view), on_error).await,
-            _ => first_since(table, (replica, view), timestamp, on_error).await,
-        }
-    });
-    if let Some(tier) = table.tier()
-        && view.log_start_offset() < view.local_start_offset()
-    {
-        // The search may read remote segments, so it needs a place among the remote readers.
-        return readers.admit(tier).ok_or(ErrorCode::ReplicaNotAvailable)?.run(searching).await;
-    }
-    searching.await
-}
-
-/// Returns the client's error for a failed search. If a local segment is damaged and remote storage
-/// can replace it, starts that repair, and returns an error after which the client retries.
-fn repair_or_report(
-    (table, readers): Storage<'_>,
-    replica: &Arc<Replica>,
-    view: &Arc<PartitionView>,
-    error: &SearchError,
-) -> ErrorCode {
-    if let Ok(remote) = Remote::new(table, replica, view)
-        && replica.is_tiered()
-        && let Some(damaged_at) = error.damaged_at
-        && readers.repair(remote, damaged_at.max(view.log_start_offset()))
-    {
-        return ErrorCode::ReplicaNotAvailable;
-    }
-    replica.search_failed(error)
-}
-
-/// Converts the result of a search. A record at or after `end`, which the client cannot read yet,
-/// counts as none.
-fn below(found: Option<TimedOffset>, end: i64) -> Found {
-    match found {
-        Some(found) if found.offset < end => Found {
-            offset: found.offset,
-            timestamp: found.timestamp,
-            leader_epoch: found.leader_epoch,
-        },
-        _ => NOTHING,
     }
 }
 
@@ -455,6 +490,15 @@ mod tests {
         log.append_as_leader(&mut appends, 0, 0).expect("the log takes it");
     }
 
+    /// The error of a consumer's search for `timestamp`.
+    async fn search_error(replica: &Arc<Replica>, timestamp: i64) -> Option<ErrorCode> {
+        let view = replica.view().await.expect("the log opens");
+        let Ok(Lookup::Search(search)) = look_up(replica, view, timestamp, false, true) else {
+            panic!("a log with records is searched");
+        };
+        run_locally(&[&search]).await[0].err()
+    }
+
     #[test]
     fn a_leader_with_a_damaged_batch_leaves_the_search_to_another_replica() {
         actix_rt::System::new().block_on(async {
@@ -467,9 +511,7 @@ mod tests {
             };
             replica.with_log(damage).await.expect("the partition runs");
             lead_with_follower(&replica, 1);
-            let found =
-                look_up((&Default::default(), &Arc::default()), &replica, 5, false, true).await;
-            assert_eq!(found.err(), Some(ErrorCode::NotLeaderOrFollower));
+            assert_eq!(search_error(&replica, 5).await, Some(ErrorCode::NotLeaderOrFollower));
         });
     }
 
@@ -479,9 +521,7 @@ mod tests {
             let (replica, _partition) = running().await;
             replica.with_log(append).await.expect("the partition runs");
             elect(&replica, 1, 1);
-            let table = Default::default();
-            let readers = Default::default();
-            let code = async || look_up((&table, &readers), &replica, 6, false, true).await.err();
+            let code = async || search_error(&replica, 6).await;
             assert_eq!(code().await, Some(ErrorCode::OffsetNotAvailable));
             let commit = replica.with_log(|log| log.set_high_watermark(1));
             commit.await.expect("the partition runs");

@@ -66,6 +66,7 @@ pub(super) mod leave_group;
 pub(super) mod list_config_resources;
 pub(super) mod list_groups;
 pub(super) mod list_offsets;
+mod list_offsets_search;
 pub(super) mod list_partition_reassignments;
 pub(super) mod list_transactions;
 pub(super) mod metadata;
