@@ -1,16 +1,21 @@
 //! Measures changes of the metadata in a cluster of 10,000 topics, and the time to load such a cluster.
+//! Also measures changes of one quota, tenant or ACL, which should not depend on how many exist.
 
 #![allow(missing_docs)]
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use std::hint::black_box;
 
+use vltava_metadata::configs::ResourceType;
+use vltava_metadata::quotas::QuotaEntity;
 use vltava_metadata::snapshot::{self, Contents, SnapshotId};
 use vltava_metadata::{Delta, Image, MetadataVersion, Provenance};
+use vltava_protocol::acl::Acl;
 use vltava_protocol::types::Uuid;
 use vltava_protocol::wire::stored::metadata::{
     FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
 };
+use vltava_quotas::{QuotaSettings, Quotas};
 
 const TOPICS: u64 = 10_000;
 const PARTITIONS: i32 = 3;
@@ -91,5 +96,41 @@ fn image(c: &mut Criterion) {
     });
 }
 
-criterion_group!(benches, image);
+fn one_among_many(c: &mut Criterion) {
+    let user = |number| QuotaEntity::from([("user".to_owned(), Some(format!("user-{number}")))]);
+    let set_tenant = |image: &mut Image, number| {
+        let key = format!("quota.partitions.team{number}.");
+        image.configs.set(ResourceType::BROKER, "", &key, Some("500"));
+    };
+
+    let mut group = c.benchmark_group("one among many");
+    for count in [100, TOPICS] {
+        let mut base = Image::default();
+        for number in 0..count {
+            base.client_quotas.set(&user(number), "producer_byte_rate", Some(1e6));
+            set_tenant(&mut base, number);
+            let texts = [format!("topic-{number}"), "User:shop".to_owned(), "*".to_owned()];
+            base.acls.insert(id(number), Acl::new([2, 3, 3, 3], texts));
+        }
+
+        let quotas = Quotas::new(QuotaSettings::default());
+        let mut changed = base.client_quotas.clone();
+        changed.set(&user(7), "producer_byte_rate", Some(2e6));
+        group.bench_function(format!("change a quota and change it back/{count}"), |b| {
+            b.iter(|| {
+                quotas.update(&changed);
+                quotas.update(&base.client_quotas);
+            });
+        });
+        group.bench_function(format!("add a tenant/{count}"), |b| {
+            b.iter(|| set_tenant(black_box(&mut base.clone()), count));
+        });
+        group.bench_function(format!("find the ACLs of a topic/{count}"), |b| {
+            b.iter(|| base.acls.for_resource(2, black_box(Some("topic-77"))).count());
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, image, one_among_many);
 criterion_main!(benches);

@@ -5,6 +5,7 @@
 //! value of a key:   this broker's ─▶ all brokers' ─▶ server.properties ─▶ Kafka's default        the first that is set
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -39,19 +40,19 @@ pub(crate) fn put_into_effect(
     }
     let config = Arc::new(config);
     current.store(config.clone());
-    tracing::info!(settings = %in_brackets(names(&config)), "dynamic settings have taken effect");
+    let changed = changed_names(before.overlay_given(), config.overlay_given());
+    tracing::info!(settings = %in_brackets(changed), "dynamic settings have taken effect");
     for listener in listeners {
         listener(&config);
     }
 }
 
-/// The names of the dynamic settings, without their values, which may be secret.
-fn names(config: &Config) -> Vec<&str> {
-    let overlay = config.overlay_given();
-    let mut names: Vec<&str> =
-        overlay.default.keys().chain(overlay.broker.keys()).map(String::as_str).collect();
-    names.sort_unstable();
-    names.dedup();
+/// The names of the dynamic settings that differ, without their values, which may be secret.
+fn changed_names<'a>(before: &'a Overlay, after: &'a Overlay) -> BTreeSet<&'a String> {
+    let mut names = BTreeSet::new();
+    for (old, new) in [(&before.default, &after.default), (&before.broker, &after.broker)] {
+        names.extend(old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)));
+    }
     names
 }
 

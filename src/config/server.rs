@@ -282,6 +282,14 @@ impl Config {
         (config, refusals)
     }
 
+    /// This configuration with the limits of tenants among the settings of all brokers. A node's
+    /// configuration has them only to describe them, because no value depends on them.
+    pub fn with_tenants(&self, limits: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut config = self.clone();
+        config.overlay.default.extend(limits);
+        config
+    }
+
     /// This configuration with other dynamic settings, or why they do not go together.
     pub(crate) fn try_with_overlay(&self, overlay: Overlay) -> Result<Self, String> {
         Self::build(self.originals.clone(), overlay)

@@ -91,7 +91,7 @@ impl Machine {
         // If a name appears twice, neither topic is created: it is unclear which one the client wants.
         let duplicates = duplicates(request);
         let mut default_configs = DefaultConfigsCache::default();
-        let mut tenant_usage = TenantUsage::new(self.image());
+        let mut tenant_usage = TenantUsage::default();
         for topic in &request.topics {
             if duplicates.contains(topic.name.as_str()) {
                 continue;

@@ -211,8 +211,7 @@ fn is_cluster_open(image: &Image, config: &Config, deleted: &BTreeSet<Uuid>) -> 
     if !config.allow_everyone_if_no_acl_found() || config.has_opa() {
         return false;
     }
-    let mut kept = image.acls.by_id().iter().filter(|(id, _)| !deleted.contains(*id));
-    !kept.any(|(_, acl)| acl.resource_type == AclType::Cluster.code())
+    image.acls.for_resource(AclType::Cluster.code(), None).all(|(id, _)| deleted.contains(id))
 }
 
 fn is_malformed_tag(tag: &str) -> bool {

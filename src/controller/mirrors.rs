@@ -411,7 +411,7 @@ impl Machine {
         let mut records = Vec::new();
         let mut responses = Vec::new();
         let mut seen = BTreeSet::new();
-        let mut tenant_usage = TenantUsage::new(self.image());
+        let mut tenant_usage = TenantUsage::default();
         for resource in resources {
             let may_share_request =
                 resources.len() == 1 || are_reports || (are_topics && records.len() < RECORDS_MAX);

@@ -5,23 +5,19 @@ use std::collections::BTreeMap;
 
 use vltava_metadata::{Image, tenants};
 use vltava_protocol::error::{ApiError, ErrorCode};
-use vltava_protocol::tenants::{PARTITIONS, Tenant};
+use vltava_protocol::tenants::PARTITIONS;
 use vltava_protocol::wire::stored::metadata::MetadataRecord;
 use vltava_quotas::Permits;
 use vltava_raft::events::VersionedRecord;
 
 /// The partitions of the tenants during one request, whose earlier topics are not in the image yet.
+#[derive(Default)]
 pub(crate) struct TenantUsage {
-    limits: Vec<Tenant>,
     /// The number of partitions by tenant prefix, for the tenants that the request has touched.
     used: BTreeMap<String, u64>,
 }
 
 impl TenantUsage {
-    pub(crate) fn new(image: &Image) -> Self {
-        Self { limits: tenants::limits(image), used: BTreeMap::new() }
-    }
-
     /// Counts the partitions that `records` add to `topic`, charges them to the client's quota of
     /// partition changes (`permits`), and returns the records unchanged.
     ///
@@ -41,14 +37,10 @@ impl TenantUsage {
 
         // Prefixes can be nested, so a topic may belong to several tenants. All must have room.
         let mut after = Vec::new();
-        for Tenant { prefix, partitions_max, .. } in &self.limits {
-            let Some(limit) = *partitions_max else { continue };
-            if !topic.starts_with(prefix) {
-                continue;
-            }
+        for (prefix, limit) in tenants::partition_limits(image, topic) {
             let used = *self
                 .used
-                .entry(prefix.clone())
+                .entry(prefix.to_owned())
                 .or_insert_with(|| tenants::partitions(image, prefix));
             if used + added > limit {
                 let why = format!(
@@ -57,7 +49,7 @@ impl TenantUsage {
                 );
                 return Err(ApiError::new(ErrorCode::PolicyViolation, why));
             }
-            after.push((prefix.clone(), used + added));
+            after.push((prefix.to_owned(), used + added));
         }
 
         // The quota comes last, so that a topic that is refused for another reason costs nothing.

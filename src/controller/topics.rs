@@ -125,7 +125,7 @@ impl Machine {
             duplicates.iter().map(|name| growth_result(name, &Err(duplicate.clone()))).collect();
 
         let mut records = Vec::new();
-        let mut tenant_usage = TenantUsage::new(self.image());
+        let mut tenant_usage = TenantUsage::default();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
             // Check that no mirror, table or rule forbids more partitions, build their records, and

@@ -220,6 +220,30 @@ impl AclsImage {
             })
     }
 
+    /// Returns the ACLs of a type of resource, each with its id. If `name` is given, returns only
+    /// those whose pattern has exactly that name.
+    pub fn for_resource<'a>(
+        &'a self,
+        resource_type: i8,
+        name: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a Uuid, &'a Arc<Acl>)> {
+        let names = name.map_or((Bound::Unbounded, Bound::Unbounded), |name| {
+            (Bound::Included(name), Bound::Included(name))
+        });
+        let patterns = self.patterns(resource_type).into_iter();
+        let maps = patterns.flat_map(|patterns| [&patterns.literal, &patterns.prefixed]);
+        let rules = maps.flat_map(move |map| map.range::<_, str>(names));
+        let lists = rules.flat_map(|(_, rules)| rules.by_principal.values());
+        // Equal ACLs with several ids are neighbours in a list.
+        let acls = lists.flat_map(|acls| acls.chunk_by(|a, b| a == b)).map(|equal| &equal[0]);
+        acls.flat_map(|acl| {
+            self.by_principal
+                .range(PrincipalKey(acl.clone(), Uuid::ZERO)..)
+                .take_while(move |PrincipalKey(other, _)| other == acl)
+                .map(|PrincipalKey(acl, id)| (id, acl))
+        })
+    }
+
     /// Whether there is an equal ACL, under any id.
     pub fn contains(&self, acl: &Acl) -> bool {
         let Some(patterns) = self.patterns(acl.resource_type) else { return false };

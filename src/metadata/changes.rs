@@ -78,7 +78,9 @@ impl Changes {
             .configs
             .iter()
             .chain(new.configs.iter())
-            .filter(|(kind, name, _)| old.configs.get(*kind, name) != new.configs.get(*kind, name))
+            .filter(|(kind, name, _)| {
+                old.configs.whole(*kind, name) != new.configs.whole(*kind, name)
+            })
             .map(|(kind, name, _)| ConfigResource::new(kind, &**name))
             .collect();
 

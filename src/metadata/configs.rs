@@ -2,11 +2,14 @@
 //!
 //! Kinds of resources are numbers, and unknown ones are kept: a record of a later Kafka must survive a snapshot.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+
+use vltava_protocol::tenants::prefix_in;
 
 /// A kind of resource with a configuration, as the number in records and requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -62,22 +65,61 @@ pub struct ConfigsImage {
     kinds: OrdMap<ResourceType, OrdMap<Arc<str>, Arc<ConfigMap>>>,
     /// See [`ConfigsImage::copies`].
     copies: OrdMap<String, String>,
+    /// See [`ConfigsImage::tenants`]. While there are any, `kinds` has an entry for all brokers.
+    tenants: OrdMap<String, String>,
+}
+
+fn is_all_brokers(kind: ResourceType, name: &str) -> bool {
+    kind == ResourceType::BROKER && name.is_empty()
+}
+
+fn is_tenant_limit(kind: ResourceType, name: &str, key: &str) -> bool {
+    is_all_brokers(kind, name) && prefix_in(key).is_some()
 }
 
 impl ConfigsImage {
-    /// Whether this image and `other` are the same. May return false for equal images, if a setting was changed and
-    /// changed back.
+    /// Whether this image and `other` are the same, apart from copies and tenants. May return false for equal images,
+    /// if a setting was changed and changed back.
     pub fn is_same(&self, other: &Self) -> bool {
         self.kinds.ptr_eq(&other.kinds)
     }
 
-    /// The settings of the resource `name` of the kind `kind`; none if it has none.
+    /// The settings of the resource `name` of the kind `kind`, without the limits of
+    /// [tenants](Self::tenants); none if it has none.
     pub fn get(&self, kind: ResourceType, name: &str) -> Option<&Arc<ConfigMap>> {
         self.kinds.get(&kind)?.get(name)
     }
 
+    /// Like [`ConfigsImage::get`], with the limits of tenants.
+    pub fn whole(&self, kind: ResourceType, name: &str) -> Option<Cow<'_, ConfigMap>> {
+        Some(self.with_tenants(kind, name, self.get(kind, name)?))
+    }
+
+    fn with_tenants<'a>(
+        &self,
+        kind: ResourceType,
+        name: &str,
+        settings: &'a ConfigMap,
+    ) -> Cow<'a, ConfigMap> {
+        let mut settings = Cow::Borrowed(settings);
+        if is_all_brokers(kind, name) && !self.tenants.is_empty() {
+            settings.to_mut().extend(self.tenants.clone());
+        }
+        settings
+    }
+
+    /// The limits of tenants, by the names of their settings. They are settings of all brokers. There
+    /// may be thousands, so they are kept apart: a change of one then copies none of the others, and
+    /// rebuilds no node's configuration.
+    pub const fn tenants(&self) -> &OrdMap<String, String> {
+        &self.tenants
+    }
+
     /// The value of the setting `key` of one resource.
     pub fn value(&self, kind: ResourceType, name: &str, key: &str) -> Option<&str> {
+        if is_tenant_limit(kind, name, key) {
+            return self.tenants.get(key).map(String::as_str);
+        }
         self.get(kind, name)?.get(key).map(String::as_str)
     }
 
@@ -108,11 +150,11 @@ impl ConfigsImage {
         self.kinds.get(&kind).into_iter().flat_map(OrdMap::iter)
     }
 
-    /// Every resource that has settings, by kind and name.
-    pub fn iter(&self) -> impl Iterator<Item = (ResourceType, &Arc<str>, &Arc<ConfigMap>)> {
-        self.kinds
-            .iter()
-            .flat_map(|(&kind, names)| names.iter().map(move |(name, map)| (kind, name, map)))
+    /// Every resource that has settings, by kind and name, with [all of them](Self::whole).
+    pub fn iter(&self) -> impl Iterator<Item = (ResourceType, &Arc<str>, Cow<'_, ConfigMap>)> {
+        self.kinds.iter().flat_map(move |(&kind, names)| {
+            names.iter().map(move |(name, map)| (kind, name, self.with_tenants(kind, name, map)))
+        })
     }
 
     /// The duplicates of settings that Kafka would drop, by name: see [`crate::own_settings`].
@@ -143,6 +185,14 @@ impl ConfigsImage {
             return;
         };
 
+        if is_tenant_limit(kind, name, key) {
+            self.tenants.insert(key.to_owned(), value.to_owned());
+            if self.get(kind, name).is_none() {
+                self.kinds.entry(kind).or_default().insert(name.into(), Arc::default());
+            }
+            return;
+        }
+
         let resources = self.kinds.entry(kind).or_default();
         match resources.get_mut(name) {
             Some(map) => {
@@ -157,11 +207,14 @@ impl ConfigsImage {
 
     /// Removes `key`, and the resource with its last setting.
     fn unset(&mut self, kind: ResourceType, name: &str, key: &str) {
-        let Some(map) = self.kinds.get_mut(&kind).and_then(|names| names.get_mut(name)) else {
-            return;
-        };
-        Arc::make_mut(map).remove(key);
-        if map.is_empty() {
+        if is_tenant_limit(kind, name, key) {
+            self.tenants.remove(key);
+        } else if let Some(map) = self.kinds.get_mut(&kind).and_then(|names| names.get_mut(name)) {
+            Arc::make_mut(map).remove(key);
+        }
+
+        let has_tenants = is_all_brokers(kind, name) && !self.tenants.is_empty();
+        if !has_tenants && self.get(kind, name).is_some_and(|map| map.is_empty()) {
             self.remove(kind, name);
         }
     }
@@ -174,5 +227,30 @@ impl ConfigsImage {
             self.kinds.remove(&kind);
         }
         removed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tenants_are_settings_of_all_brokers_that_leave_the_others_untouched() {
+        let set = |configs: &mut ConfigsImage, key, value| {
+            configs.set(ResourceType::BROKER, "", key, value)
+        };
+        let mut configs = ConfigsImage::default();
+        set(&mut configs, "num.io.threads", Some("4"));
+        let before = configs.clone();
+        set(&mut configs, "quota.disk.shop.", Some("9"));
+        assert!(configs.is_same(&before) && configs != before);
+        assert_eq!(configs.value(ResourceType::BROKER, "", "quota.disk.shop."), Some("9"));
+        assert_eq!(configs.whole(ResourceType::BROKER, "").map(|all| all.len()), Some(2));
+
+        set(&mut configs, "num.io.threads", None);
+        let listed = Vec::from_iter(configs.iter().flat_map(|(.., all)| all.into_owned()));
+        assert_eq!(listed, [("quota.disk.shop.".to_owned(), "9".to_owned())]);
+        set(&mut configs, "quota.disk.shop.", None);
+        assert_eq!(configs, ConfigsImage::default());
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 
 /// The clients that a quota applies to: the type of each part (`user`, `client-id`, `ip`) with its name, or none for
 /// the default.
@@ -30,6 +31,15 @@ impl ClientQuotasImage {
     /// Every entity with its limits.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &Arc<QuotaMap>)> {
         self.entities.iter()
+    }
+
+    /// The entities whose limits may differ from those in `other`. If one image follows from the
+    /// other, this costs only as much as has changed between them.
+    pub fn differing<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a QuotaEntity> {
+        self.entities.diff(&other.entities).map(|item| match item {
+            DiffItem::Add(entity, _) | DiffItem::Update { new: (entity, _), .. } => entity,
+            DiffItem::Remove(entity, _) => entity,
+        })
     }
 
     /// Sets one limit, or removes it if there is no value.

@@ -128,7 +128,7 @@ impl Image {
 
     fn write_configs(&self, write: &mut impl FnMut(MetadataRecord)) {
         for (kind, resource, map) in self.configs.iter() {
-            for (name, value) in &**map {
+            for (name, value) in &*map {
                 write(MetadataRecord::Config(ConfigRecord {
                     resource_type: kind.0,
                     resource_name: resource.to_string(),

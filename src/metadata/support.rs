@@ -400,8 +400,8 @@ impl Ability {
                     return Some(format!("topic '{topic}'"));
                 }
                 // The broker with the empty name stands for the defaults of all brokers.
-                let defaults = image.configs.get(ResourceType::BROKER, "")?;
-                needs(defaults).then(|| "the brokers' defaults".to_owned())
+                let defaults = image.configs.whole(ResourceType::BROKER, "")?;
+                needs(&defaults).then(|| "the brokers' defaults".to_owned())
             }
             Usage::Group(needs) => {
                 let group = first_resource(image, ResourceType::GROUP, needs)?;

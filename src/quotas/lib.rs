@@ -157,8 +157,8 @@ impl Quotas {
 
     /// Uses the quotas of `image` from now on. Recorded usage stays.
     pub fn update(&self, image: &ClientQuotasImage) {
-        let mut limits = Limits::from_image(image);
-        limits.shared.clone_from(&self.limits.load().shared);
+        let mut limits = Limits::clone(&self.limits.load());
+        limits.update(image);
         self.apply(limits);
     }
 

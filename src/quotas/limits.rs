@@ -2,10 +2,14 @@
 //!
 //! User and client id; user and default client id; user; default user and client id; default user and default client
 //! id; default user; client id; default client id.
+//!
+//! The maps share their unchanged parts with their clones, so a change costs the same however many quotas exist.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+use imbl::HashMap;
 
 use crate::{Client, Kind, keys};
 use vltava_metadata::quotas::{ClientQuotasImage, QuotaEntity};
@@ -39,7 +43,7 @@ impl AddressQuota {
 }
 
 /// Quotas by client id, with a default.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Clients {
     /// The limits of named client ids; per second, like all limits here.
     named: HashMap<String, f64>,
@@ -59,59 +63,70 @@ impl Clients {
         Some(Quota { user, client_id, limit: Some(limit), is_explicit: named.is_some() })
     }
 
-    /// Sets the limit of the client id `name`, or the default one.
-    fn set(&mut self, name: Option<&String>, limit: f64) {
-        match name {
-            Some(name) => {
-                self.named.insert(name.clone(), limit);
-            }
-            None => self.default = Some(limit),
+    /// Sets or removes the limit of the client id `name`, or the default one. Returns the former limit.
+    fn set(&mut self, name: Option<&String>, limit: Option<f64>) -> Option<f64> {
+        match (name, limit) {
+            (Some(name), Some(limit)) => self.named.insert(name.clone(), limit),
+            (Some(name), None) => self.named.remove(name),
+            (None, _) => std::mem::replace(&mut self.default, limit),
         }
     }
 }
 
 /// The quotas of one user, or of the default user.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct User {
     /// The user's limit for any client id.
     any_client: Option<f64>,
     clients: Clients,
 }
 
+impl User {
+    /// Like [`Clients::set`]. Without a `client` it sets the limit for any client id.
+    fn set(&mut self, client: Option<&Option<String>>, limit: Option<f64>) -> Option<f64> {
+        match client {
+            Some(client) => self.clients.set(client.as_ref(), limit),
+            None => std::mem::replace(&mut self.any_client, limit),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.any_client.is_none() && self.clients.default.is_none() && self.clients.named.is_empty()
+    }
+}
+
 /// All quotas of one [`Kind`].
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct KindLimits {
     users: HashMap<String, User>,
     default_user: User,
     /// The quotas for client ids, whatever the user.
     clients: Clients,
-    /// Whether there are quotas for users, for users with client ids, and for client ids.
-    levels: [bool; 3],
+    /// How many quotas there are for users, for users with client ids, and for client ids.
+    levels: [usize; 3],
 }
 
 impl KindLimits {
-    /// Sets the limit of an entity: a user, a client id, or both. A part without a name is the
-    /// default.
-    fn set(&mut self, entity: &QuotaEntity, limit: f64) {
-        let user = entity.get(keys::USER);
+    /// Sets or removes the limit of an entity: a user, a client id, or both. A part without a name
+    /// is the default.
+    fn set(&mut self, entity: &QuotaEntity, limit: Option<f64>) {
         let client = entity.get(keys::CLIENT_ID);
-        let Some(user) = user else {
-            if let Some(client) = client {
-                self.clients.set(client.as_ref(), limit);
-                self.levels[2] = true;
+        let level_of_user = usize::from(client.is_some());
+        let (level, former) = match (entity.get(keys::USER), client) {
+            (None, None) => return,
+            (None, Some(client)) => (2, self.clients.set(client.as_ref(), limit)),
+            (Some(None), _) => (level_of_user, self.default_user.set(client, limit)),
+            (Some(Some(name)), _) => {
+                let mut user = self.users.remove(name).unwrap_or_default();
+                let former = user.set(client, limit);
+                if !user.is_empty() {
+                    self.users.insert(name.clone(), user);
+                }
+                (level_of_user, former)
             }
-            return;
         };
-
-        let user = match user {
-            Some(name) => self.users.entry(name.clone()).or_default(),
-            None => &mut self.default_user,
-        };
-        match client {
-            Some(client) => user.clients.set(client.as_ref(), limit),
-            None => user.any_client = Some(limit),
-        }
-        self.levels[usize::from(client.is_some())] = true;
+        self.levels[level] += usize::from(limit.is_some());
+        self.levels[level] -= usize::from(former.is_some());
     }
 
     /// The first quota that is set for `client`, in the order of the module's header.
@@ -130,7 +145,7 @@ impl KindLimits {
         }
 
         // No quota applies to this client. The quota levels in use decide how its usage is grouped in metrics.
-        match self.levels {
+        match self.levels.map(|count| count > 0) {
             [true, false, false] => Quota { user, client_id: "", limit: None, is_explicit: false },
             [false, true, false] => Quota { user, client_id, limit: None, is_explicit: false },
             _ => Quota { user: "", client_id, limit: None, is_explicit: false },
@@ -159,45 +174,53 @@ impl SharedLimits {
 }
 
 /// All quotas of a node, arranged for look-ups.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Limits {
     /// If set, these replace the quotas of `kinds`.
     pub(super) shared: Option<Arc<SharedLimits>>,
     kinds: [KindLimits; 4],
-    addresses: HashMap<IpAddr, f64>,
+    /// The limits of each address, by its spelling in the metadata. The last spelling counts.
+    addresses: HashMap<IpAddr, BTreeMap<String, f64>>,
     default_address: Option<f64>,
+    /// The quotas from which the other fields were made.
+    image: ClientQuotasImage,
 }
 
 impl Limits {
-    pub(super) fn from_image(image: &ClientQuotasImage) -> Self {
-        let mut limits = Self::default();
-        for (entity, quotas) in image.iter() {
+    /// Changes the limits to those of `image`.
+    pub(super) fn update(&mut self, image: &ClientQuotasImage) {
+        let before = std::mem::replace(&mut self.image, image.clone());
+        for entity in before.differing(image) {
+            let quotas = image.get(entity);
             // Kafka accepts NaN, and may have written this metadata.
-            let limit = |key| quotas.get(key).copied().filter(|limit: &f64| !limit.is_nan());
+            let limit = |key| quotas?.get(key).copied().filter(|limit: &f64| !limit.is_nan());
             if let Some(ip) = entity.get(keys::IP) {
-                let Some(limit) = limit(keys::CONNECTION_CREATION_RATE) else { continue };
-                limits.set_address(ip.as_deref(), limit);
+                self.set_address(ip.as_deref(), limit(keys::CONNECTION_CREATION_RATE));
                 continue;
             }
 
             for kind in Kind::ALL {
-                if let Some(limit) = limit(kind.key()) {
-                    limits.kinds[kind as usize].set(entity, limit);
-                }
+                self.kinds[kind as usize].set(entity, limit(kind.key()));
             }
         }
-        limits
     }
 
-    /// Sets the connection rate of the address `ip`, or the default one.
-    fn set_address(&mut self, ip: Option<&str>, limit: f64) {
-        match ip.map(str::parse::<IpAddr>) {
-            Some(Ok(ip)) => {
-                self.addresses.insert(ip.to_canonical(), limit);
-            }
-            None => self.default_address = Some(limit),
-            // A quota for a host name applies to no client, because names are not resolved.
-            Some(Err(_)) => {}
+    /// Sets or removes the connection rate of the address `spelling`, or the default one.
+    fn set_address(&mut self, spelling: Option<&str>, limit: Option<f64>) {
+        let Some(spelling) = spelling else {
+            self.default_address = limit;
+            return;
+        };
+        // A quota for a host name applies to no client, because names are not resolved.
+        let Ok(ip) = spelling.parse::<IpAddr>() else { return };
+
+        let mut limits = self.addresses.remove(&ip.to_canonical()).unwrap_or_default();
+        match limit {
+            Some(limit) => limits.insert(spelling.to_owned(), limit),
+            None => limits.remove(spelling),
+        };
+        if !limits.is_empty() {
+            self.addresses.insert(ip.to_canonical(), limits);
         }
     }
 
@@ -205,7 +228,7 @@ impl Limits {
     pub(super) fn has(&self, kind: Kind) -> bool {
         match &self.shared {
             Some(shared) => shared.limit(kind).is_some(),
-            None => self.kinds[kind as usize].levels.contains(&true),
+            None => self.kinds[kind as usize].levels != [0; 3],
         }
     }
 
@@ -226,7 +249,8 @@ impl Limits {
     }
 
     pub(super) fn find_address(&self, ip: IpAddr) -> AddressQuota {
-        let limit = self.addresses.get(&ip).copied().or(self.default_address);
-        AddressQuota { ip: ip.to_string(), is_explicit: self.addresses.contains_key(&ip), limit }
+        let own = self.addresses.get(&ip).and_then(|limits| limits.values().next_back()).copied();
+        let limit = own.or(self.default_address);
+        AddressQuota { ip: ip.to_string(), is_explicit: own.is_some(), limit }
     }
 }

@@ -80,6 +80,35 @@ fn without_a_quota_nothing_is_kept() {
 }
 
 #[test]
+fn quotas_that_change_one_by_one_are_those_of_a_fresh_start() {
+    let names =
+        ["user=u", "user=u client-id=c", "user=u client-id=*", "user=*", "user=* client-id=c"];
+    let names = [&names[..], &["client-id=c", "client-id=*", "user=v"]].concat();
+    let addresses = ["ip=10.0.0.1", "ip=::ffff:10.0.0.1", "ip=*"];
+    let mut keyed = Vec::from_iter(names.iter().map(|name| (*name, keys::PRODUCER_BYTE_RATE)));
+    keyed.extend(addresses.map(|name| (name, keys::CONNECTION_CREATION_RATE)));
+
+    let mut random = vltava_protocol::random::Random::new(1);
+    let mut image = ClientQuotasImage::default();
+    let mut changed = Limits::default();
+    for step in 1..2_000 {
+        let (name, key) = *random.choose(&keyed);
+        image.set(&entity(name), key, (random.below(3) == 0).then_some(f64::from(step)));
+        changed.update(&image);
+
+        let mut fresh = Limits::default();
+        fresh.update(&image);
+        for client in [named("u", "c"), named("u", "d"), named("w", "c"), named("w", "")] {
+            assert_eq!(changed.find(Kind::Produce, client), fresh.find(Kind::Produce, client));
+        }
+        let limit = |limits: &Limits| limits.find_address([10, 0, 0, 1].into()).limit;
+        assert_eq!(limit(&changed), limit(&fresh));
+        assert_eq!(changed.has(Kind::Produce), fresh.has(Kind::Produce));
+        assert_eq!(changed.has_addresses(), fresh.has_addresses());
+    }
+}
+
+#[test]
 fn a_nan_quota_applies_to_nobody() {
     let quotas = quotas(&[("client-id=*", "producer_byte_rate", f64::NAN)]);
     assert!(!quotas.enabled(Kind::Produce));

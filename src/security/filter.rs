@@ -29,22 +29,26 @@ pub struct AclFilter {
 }
 
 impl AclFilter {
-    /// The ACLs that match, by their ids. If the filter names a principal, an operation and a kind
-    /// of resource, they are looked up in an index; otherwise all ACLs are scanned.
+    /// The ACLs that match, by their ids. They are looked up in an index if the filter names a kind
+    /// of resource, and either a name or a principal and an operation. Otherwise all ACLs are scanned.
     pub fn find<'a>(&'a self, acls: &'a AclsImage) -> BTreeMap<Uuid, &'a Acl> {
-        let is_exact = self.operation != Operation::Any && self.resource_type != ResourceType::Any;
         let matching =
             |(id, acl): (&Uuid, &'a Arc<Acl>)| self.matches(acl).then_some((*id, &**acl));
-        let principal = match self.principal.as_deref() {
-            Some(principal) if is_exact => principal,
-            _ => return acls.by_id().iter().filter_map(matching).collect(),
-        };
-
+        let has_kind = self.resource_type != ResourceType::Any;
         // With `Match`, patterns with other names may match too.
         let name =
             if self.pattern_type == PatternType::Match { None } else { self.name.as_deref() };
-        let codes = (self.operation.code(), self.resource_type.code());
-        acls.for_principal(principal, codes, name).filter_map(matching).collect()
+
+        match self.principal.as_deref() {
+            Some(principal) if has_kind && self.operation != Operation::Any => {
+                let codes = (self.operation.code(), self.resource_type.code());
+                acls.for_principal(principal, codes, name).filter_map(matching).collect()
+            }
+            _ if has_kind && name.is_some() => {
+                acls.for_resource(self.resource_type.code(), name).filter_map(matching).collect()
+            }
+            _ => acls.by_id().iter().filter_map(matching).collect(),
+        }
     }
 
     /// Whether `acl` meets all conditions.
@@ -70,6 +74,41 @@ impl AclFilter {
             }
             PatternType::Match => name.starts_with(&acl.resource_name),
             _ => name == acl.resource_name,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_finds_the_acls_of_a_resource_as_a_scan_does() {
+        let mut acls = AclsImage::default();
+        // Each ACL has several ids, as Kafka may have stored it.
+        for number in 0..200_u8 {
+            let choose = |bit: u8| usize::from(number >> bit & 1);
+            let codes = [[2, 3][choose(0)], [3, 4][choose(1)], [3, 4][choose(2)], 3];
+            let texts = [["a", "ab"][choose(3)], ["User:x", "User:y"][choose(4)], "*"];
+            acls.insert(Uuid::from_bytes([number; 16]), Acl::new(codes, texts.map(str::to_owned)));
+        }
+
+        for pattern_type in [PatternType::Literal, PatternType::Prefixed, PatternType::Any] {
+            for name in ["a", "ab", "b"] {
+                let filter = AclFilter {
+                    resource_type: ResourceType::Topic,
+                    name: Some(name.to_owned()),
+                    pattern_type,
+                    principal: None,
+                    host: None,
+                    operation: Operation::Any,
+                    permission_type: PermissionType::Any,
+                };
+                let scanned = acls.by_id().iter().filter(|(_, acl)| filter.matches(acl));
+                let scanned = BTreeMap::from_iter(scanned.map(|(id, acl)| (*id, &**acl)));
+                assert_eq!(scanned.is_empty(), name == "b");
+                assert_eq!(filter.find(&acls), scanned);
+            }
         }
     }
 }

@@ -112,8 +112,8 @@ impl<'a> Target<'a> {
         let named: BTreeMap<&str, Option<String>> =
             configs.iter().map(|change| (change.name.as_str(), change.value.clone())).collect_map();
         let safeguards = [MASKED_TAGS, WINDOW, ORDERS, safety::PAUSED];
-        let deletions: Vec<_> = self
-            .current
+        let stored = self.image.configs.whole(self.kind, self.name).unwrap_or_default();
+        let deletions: Vec<_> = stored
             .keys()
             .filter(|key| !named.contains_key(key.as_str()))
             .filter(|key| {

@@ -204,6 +204,7 @@ impl View<'_> {
     fn entries(&self, kind: ResourceType, name: &str) -> Result<Vec<Entry>, ApiError> {
         let no_settings = Settings::new();
         let settings = self.image.configs.get(kind, name).map_or(&no_settings, |settings| settings);
+        let with_tenants = || self.config.with_tenants(self.image.configs.tenants().clone());
         let require_name = |what: &str| {
             if name.is_empty() {
                 Err(invalid_request(format!("{what} must not be empty")))
@@ -220,12 +221,12 @@ impl View<'_> {
             }
             // An empty name stands for the defaults of all brokers.
             ResourceType::BROKER if name.is_empty() => {
-                Ok(describe::describe_broker_default(self.config))
+                Ok(describe::describe_broker_default(&with_tenants()))
             }
             ResourceType::BROKER => {
                 // The text becomes part of the error for a wrong id.
                 self.check_node(name, " or empty string,")?;
-                Ok(describe::describe_broker(self.config))
+                Ok(describe::describe_broker(&with_tenants()))
             }
             ResourceType::BROKER_LOGGER => {
                 require_name("Broker id")?;

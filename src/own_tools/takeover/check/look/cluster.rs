@@ -151,8 +151,9 @@ impl Facts {
 fn settings_by_name(image: &Image, kind: ResourceType) -> BTreeMap<String, Settings> {
     image
         .configs
-        .resources(kind)
-        .map(|(name, map)| (name.to_string(), (**map).clone()))
+        .iter()
+        .filter(|(of_kind, ..)| *of_kind == kind)
+        .map(|(_, name, map)| (name.to_string(), map.into_owned()))
         .collect_map()
 }
 
