@@ -39,12 +39,17 @@ impl Request {
             && self.matches(|parts, target| {
                 let is_list = matches!(
                     parts,
-                    ["schemas" | "subjects" | "contexts" | "visibility"]
+                    ["schemas" | "subjects" | "contexts" | "visibility" | "outline"]
                         | [.., "referencedby"]
                         | ["masks" | "copies", _]
                 );
                 !is_list && target.value("format").is_none()
             })
+    }
+
+    /// Whether the answer tells what does not exist, so that it must come from the latest state.
+    pub fn needs_latest(&self) -> bool {
+        self.target.contains("outline") && self.matches(|parts, _| parts == ["outline"])
     }
 
     fn matches(&self, test: impl FnOnce(&[&str], &Target) -> bool) -> bool {

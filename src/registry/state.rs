@@ -260,6 +260,11 @@ impl State {
         self.settings.insert(name, Arc::new(Settings::from_record(fields)));
     }
 
+    /// Gives `owner` a mode, in a state that no topic backs.
+    pub(super) fn insert_mode(&mut self, owner: String, mode: Mode) {
+        self.modes.insert(owner, mode);
+    }
+
     /// Adds a version to all indexes, in place of any with the same subject and number.
     pub(super) fn insert(&mut self, version: Version) {
         self.forget(&version.subject, version.number);

@@ -175,8 +175,8 @@ impl Registry {
     async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
         let store = &self.0.schemas;
         let before = match store.whole() {
-            Some(loaded) => loaded,
-            None => store.latest().await.ok_or_else(behind)?,
+            Some(loaded) if !call.request.needs_latest() => loaded,
+            _ => store.latest().await.ok_or_else(behind)?,
         };
         let outcome = evaluate(call, &self.0, before.clone()).await?;
         if !outcome.is_miss {

@@ -1,5 +1,6 @@
 """`vltava schemas`, and the console's producer and consumer with schemas."""
 
+import itertools
 import json
 import subprocess
 import threading
@@ -111,12 +112,13 @@ def test_an_export_is_complete_or_fails(registry_node: RegistryNode, tmp_path: P
         threading.Thread(target=relay.serve_forever, daemon=True).start()
         relayed = ("schemas", "--registry", f"http://127.0.0.1:{relay.server_port}")
         # Apicurio 3.1 lacks the route. Its later releases have no contexts, and find nothing with the prefix `:*:`.
-        for answer in (404, b""), (200, b"[]"):
-            relay.answers = {"/schemas?": answer}
+        other = {"/outline": (404, b"")}
+        for answer, outline in itertools.product([(404, b""), (200, b"[]")], [other, {}]):
+            relay.answers = outline | {"/schemas?": answer}
             assert tool(*relayed, "export").stdout == whole
             assert tool(*relayed, "list").stdout == schemas(registry_node, "list")
         for path, answer in ("/subjects/exported/versions/1", (404, b"")), ("/subjects?", (200, b"{}")):
-            relay.answers = {"/schemas?": (200, b"[]"), path: answer}
+            relay.answers = other | {"/schemas?": (200, b"[]"), path: answer}
             assert tool(*relayed, "export").returncode == 1
         relay.shutdown()
 

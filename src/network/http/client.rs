@@ -142,6 +142,11 @@ impl Endpoint {
         Self { idle_connections: Some(IdleConnections::default()), ..self }
     }
 
+    /// Closes the kept connections, so that the next request is sent only once, on a new one.
+    pub fn close_connections(&self) {
+        while self.idle_connections.as_ref().and_then(IdleConnections::take).is_some() {}
+    }
+
     /// Disables all proxies for this endpoint.
     pub fn direct(self) -> Self {
         Self { proxies: Proxies::default(), ..self }

@@ -3,10 +3,12 @@
 //! `GET /schemas` returns many versions at once, but registries differ: some lack that route, and
 //! some take the prefix `:*:`, which stands for all contexts, as the beginning of a name. So its
 //! answer is only a shortcut. The lists of subjects and of their versions decide what exists.
+//! Vltava's registry gives all these lists at once, as its *outline*.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Run, plain};
@@ -19,6 +21,17 @@ const NO_SUCH_ROUTE: [u16; 3] = [404, 405, 501];
 
 /// A subject, and the number of one of its versions.
 pub(super) type VersionKey = (String, i64);
+
+/// The answer to `GET /outline`: everything that Vltava's registry has, apart from the schemas.
+#[derive(Deserialize)]
+pub(super) struct Outline {
+    /// The numbers of each subject's versions. Those of soft-deleted ones are negative.
+    versions: BTreeMap<String, Vec<i64>>,
+    aliases: BTreeSet<String>,
+    /// The settings and the modes that subjects have of their own.
+    pub(super) configs: BTreeMap<String, Value>,
+    pub(super) modes: BTreeMap<String, String>,
+}
 
 /// Everything that a registry has, apart from its settings.
 #[derive(Default)]
@@ -88,8 +101,50 @@ impl Run<'_> {
         Ok(numbers.iter().filter_map(Value::as_i64).collect())
     }
 
-    /// Reads everything that the registry has.
-    pub(super) async fn inventory(&self) -> Result<Inventory, Refusal> {
+    /// The registry's outline. Other registries and older releases have none, and a gateway before a
+    /// registry may refuse a route that it does not know in any way.
+    pub(super) async fn outline(&self) -> Result<Option<Outline>, Refusal> {
+        match self.get("/outline").await {
+            Ok(outline) => Ok(serde_json::from_value(outline).ok()),
+            Err(refusal) if refusal.status == 0 => Err(refusal),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Reads everything that the registry has. `outline` is its [outline](Self::outline).
+    pub(super) async fn inventory(&self, outline: Option<&Outline>) -> Result<Inventory, Refusal> {
+        match outline {
+            Some(outline) => self.inventory_by_outline(outline).await,
+            None => self.inventory_by_subjects().await,
+        }
+    }
+
+    /// Reads the versions that `outline` names.
+    async fn inventory_by_outline(&self, outline: &Outline) -> Result<Inventory, Refusal> {
+        let listed = self.bulk_list(&format!("{ALL_CONTEXTS}&deleted=true")).await?;
+        let mut listed = BTreeMap::from_iter(
+            listed.into_iter().map(|described| (key_of(&described), described)),
+        );
+
+        let mut inventory = Inventory { aliases: outline.aliases.clone(), ..Inventory::default() };
+        for (subject, numbers) in &outline.versions {
+            for number in numbers {
+                let key = (subject.clone(), number.saturating_abs());
+                let described = match listed.remove(&key) {
+                    Some(described) => described,
+                    None => self.catalog.version(subject, key.1).await?,
+                };
+                if *number > 0 {
+                    inventory.live.insert(key.clone());
+                }
+                inventory.versions.insert(key, described);
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Asks for the versions of each subject.
+    async fn inventory_by_subjects(&self) -> Result<Inventory, Refusal> {
         // A version is soft-deleted if it is among all versions, but not among the live ones. List
         // all versions first, so that one that is registered in between is not taken for deleted.
         let listed = self.bulk_list(&format!("{ALL_CONTEXTS}&deleted=true")).await?;

@@ -1,6 +1,6 @@
-//! `vltava schemas`: the schemas of a registry, through Confluent's interface alone, so that it serves any such
-//! registry. `look` reads, `change` writes, and `transfer` moves all schemas to a file and back.
-//! `listing` finds out which schemas there are.
+//! `vltava schemas`: the schemas of a registry, through Confluent's interface, so that it serves any such
+//! registry. Vltava's own routes are only shortcuts. `look` reads, `change` writes, and `transfer` moves all
+//! schemas to a file and back. `listing` finds out which schemas there are.
 
 mod change;
 mod listing;
@@ -114,7 +114,7 @@ pub(super) async fn every_version(
     properties: &tool::Properties,
 ) -> Result<Vec<Value>, Failure> {
     let run = Run { catalog: registry::catalog(properties)?, parsed };
-    Ok(run.inventory().await?.versions.into_values().collect())
+    Ok(run.inventory(run.outline().await?.as_ref()).await?.versions.into_values().collect())
 }
 
 /// The text of a file, or for `-` of the standard input.

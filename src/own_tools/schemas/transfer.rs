@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::listing::Inventory;
+use super::listing::{Inventory, Outline};
 use super::{Outcome, Run, optional, plain, read};
 use crate::command::{Failure, counted};
 use vltava_protocol::collect::CollectMap;
@@ -19,6 +19,10 @@ use vltava_tools::complain;
 const LAYOUT: u32 = 1;
 /// The fields of a version that make up its content.
 const CONTENT: [&str; 5] = ["schemaType", "schema", "references", "metadata", "ruleSet"];
+/// The most versions in one request of an import, and the size from which it takes no more. They
+/// become one batch of records.
+const IMPORTED_MAX: usize = 200;
+const IMPORTED_BYTES: usize = 256 << 10;
 
 #[derive(Deserialize, Serialize)]
 struct Export {
@@ -45,6 +49,14 @@ struct Version {
 impl Version {
     fn key(&self) -> (String, i64) {
         (self.subject.clone(), self.version)
+    }
+
+    /// The body of the request that imports the version.
+    fn for_import(&self) -> Value {
+        let mut body = Value::Object(self.content.clone());
+        body["id"] = self.id.into();
+        body["version"] = self.version.into();
+        body
     }
 
     fn references(&self) -> impl Iterator<Item = (String, i64)> {
@@ -95,11 +107,15 @@ fn for_request(config: &Value) -> Value {
 }
 
 /// Escapes the control characters that JSON allows as they are, so that no terminal is controlled by the file.
-fn escape_control(letter: char) -> String {
-    match letter {
-        '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(letter)),
-        _ => letter.to_string(),
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '\u{7f}'..='\u{9f}' => escaped += &format!("\\u{:04x}", u32::from(letter)),
+            _ => escaped.push(letter),
+        }
     }
+    escaped
 }
 
 fn with_context(name: &str, refusal: Refusal) -> Refusal {
@@ -109,8 +125,11 @@ fn with_context(name: &str, refusal: Refusal) -> Refusal {
 impl Run<'_> {
     /// Reads all versions of all subjects, including the soft-deleted ones, and the names that are
     /// aliases of subjects.
-    async fn versions(&self) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
-        let Inventory { versions: listed, live, aliases } = self.inventory().await?;
+    async fn versions(
+        &self,
+        outline: Option<&Outline>,
+    ) -> Result<(Vec<Version>, BTreeSet<String>), Failure> {
+        let Inventory { versions: listed, live, aliases } = self.inventory(outline).await?;
 
         let mut versions = Vec::new();
         for (key, described) in listed {
@@ -160,8 +179,18 @@ impl Run<'_> {
         }
 
         // Collect each name that may have a setting or a mode: aliases, subjects and contexts.
-        let (versions, mut names) = self.versions().await?;
+        let outline = self.outline().await?;
+        let (versions, mut names) = self.versions(outline.as_ref()).await?;
         names.extend(versions.iter().map(|version| version.subject.clone()));
+        let mut configs = BTreeMap::new();
+        let mut modes = BTreeMap::new();
+        if let Some(outline) = outline {
+            configs.extend(outline.configs.into_iter().filter(|(name, _)| names.contains(name)));
+            modes.extend(outline.modes.into_iter().filter(|(name, _)| names.contains(name)));
+            names.clear();
+        }
+
+        // The outline would silently leave out a context whose settings this user may not read.
         let contexts = optional(self.get("/contexts").await)?.unwrap_or_default();
         for context in contexts.as_array().into_iter().flatten().map(plain) {
             // "." is the default context.
@@ -169,9 +198,6 @@ impl Run<'_> {
                 names.insert(format!(":{context}:"));
             }
         }
-
-        let mut configs = BTreeMap::new();
-        let mut modes = BTreeMap::new();
         for name in names {
             if let Some(config) = optional(self.get(&format!("/config/{}", escaped(&name))).await)?
             {
@@ -191,7 +217,7 @@ impl Run<'_> {
             versions
         });
         // Escape the control characters that JSON allows, because printing would replace them.
-        let text: String = format!("{export:#}\n").chars().map(escape_control).collect();
+        let text = escape_controls(&format!("{export:#}\n"));
         let Some(file) = file.filter(|file| *file != "-") else {
             return Ok(Outcome::new(export, text));
         };
@@ -220,7 +246,8 @@ impl Run<'_> {
             )));
         }
 
-        let (present, _) = self.versions().await?;
+        let outline = self.outline().await?;
+        let (present, _) = self.versions(outline.as_ref()).await?;
         let existing: BTreeMap<_, _> =
             present.into_iter().map(|version| (version.key(), version)).collect_map();
         // Order the versions so that each comes after those that it refers to.
@@ -259,11 +286,13 @@ impl Run<'_> {
             self.configure("/config", &export.config).await?;
         }
 
-        // Importing puts each subject into the mode IMPORT. The subjects get their former modes
-        // back even if the import fails.
+        // Importing a single version puts its subject into the mode IMPORT. The subjects get their
+        // former modes back even if the import fails.
+        let left = if outline.is_some() { self.add_together(&missing).await } else { &missing };
         let mut former_modes = BTreeMap::new();
-        let added = self.add_versions(&missing, &to_delete, &mut former_modes).await;
-        let restored = self.restore_modes(&export, former_modes, added.is_ok()).await;
+        let added = self.add_versions(left, &to_delete, &mut former_modes).await;
+        let restored =
+            self.restore_modes(&export, outline.as_ref(), former_modes, added.is_ok()).await;
         added.and(restored)?;
 
         let new = missing.len();
@@ -291,6 +320,31 @@ impl Run<'_> {
         }
     }
 
+    /// Registers the `missing` versions in Vltava's registry, many in a request. Returns those from
+    /// the first refused request on. Sent one by one, they either pass or show which of them is wrong.
+    async fn add_together<'a, 'v>(&self, mut missing: &'a [&'v Version]) -> &'a [&'v Version] {
+        while !missing.is_empty() {
+            let mut versions = Vec::new();
+            let mut bytes = 0;
+            for version in missing.iter().take(IMPORTED_MAX) {
+                let mut body = version.for_import();
+                body["subject"] = version.subject.clone().into();
+                bytes += body.to_string().len();
+                if bytes > IMPORTED_BYTES && !versions.is_empty() {
+                    break;
+                }
+                versions.push(body);
+            }
+
+            let count = versions.len();
+            if self.put("/import", &json!({"versions": versions})).await.is_err() {
+                break;
+            }
+            missing = &missing[count..];
+        }
+        missing
+    }
+
     /// Registers the `missing` versions in the mode IMPORT, and soft-deletes those in `to_delete`.
     /// `modes` gets the former mode of each subject whose mode it changes.
     async fn add_versions<'a>(
@@ -300,7 +354,8 @@ impl Run<'_> {
         modes: &mut BTreeMap<&'a str, Option<String>>,
     ) -> Result<(), Refusal> {
         let source = &self.catalog.source;
-        for Version { subject, version, id, content, .. } in missing {
+        for exported in missing {
+            let Version { subject, version, .. } = exported;
             let name = escaped(subject);
             // Only the mode IMPORT lets a request choose the id and the version.
             if !modes.contains_key(subject.as_str()) {
@@ -311,9 +366,7 @@ impl Run<'_> {
                 modes.insert(subject, former);
             }
 
-            let mut body = Value::Object(content.clone());
-            body["id"] = (*id).into();
-            body["version"] = (*version).into();
+            let body = exported.for_import();
             let registered =
                 source.call("POST", &format!("/subjects/{name}/versions"), Some(&body)).await;
             registered.map_err(|refusal| {
@@ -334,10 +387,11 @@ impl Run<'_> {
     /// Gives the subjects in `modes` their former modes back, where `None` is the inherited mode.
     ///
     /// If all versions were imported (`is_complete`), it also ends the mode IMPORT where an interrupted
-    /// run has left it on, and applies the exported settings and modes.
+    /// run has left it on, and applies the exported settings and modes. `outline` is from before the import.
     async fn restore_modes<'a>(
         &self,
         export: &'a Export,
+        outline: Option<&Outline>,
         mut modes: BTreeMap<&'a str, Option<String>>,
         is_complete: bool,
     ) -> Result<(), Refusal> {
@@ -345,9 +399,14 @@ impl Run<'_> {
             let subjects: BTreeSet<_> =
                 export.versions.iter().map(|version| version.subject.as_str()).collect();
             for subject in subjects {
-                if !modes.contains_key(subject)
-                    && self.own_mode(subject).await?.as_deref() == Some("IMPORT")
-                {
+                if modes.contains_key(subject) {
+                    continue;
+                }
+                let mode = match outline {
+                    Some(outline) => outline.modes.get(subject).cloned(),
+                    None => self.own_mode(subject).await?,
+                };
+                if mode.as_deref() == Some("IMPORT") {
                     modes.insert(subject, None);
                 }
             }

@@ -45,7 +45,7 @@ pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value
 }
 
 /// The settings stored for this subject or context itself, plus the effective compatibility level.
-fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
+pub(super) fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
     let settings = match call.state.own_settings(owner) {
         Some(settings) => settings.clone(),
         None if matches!(owner, "" | GLOBAL) => Settings::default(),

@@ -1,5 +1,5 @@
 //! The table of routes, and the parts that all of them use. `reading`, `listing` and `masking` only read;
-//! `registering`, `copying`, `handing_over`, `deleting` and `configuring` also make records.
+//! `registering`, `copying`, `handing_over`, `deleting`, `configuring` and `transferring` also make records.
 
 mod configuring;
 mod copying;
@@ -9,6 +9,7 @@ mod listing;
 mod masking;
 mod reading;
 mod registering;
+mod transferring;
 
 use std::cell::Cell;
 
@@ -209,6 +210,8 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET" | "PUT" | "DELETE", ["copies", cluster]) => copying::comparison(call, cluster)?,
         ("PUT", ["handover"]) => handing_over::store(call)?,
         ("GET", ["visibility"]) => listing::visibility(call),
+        ("GET", ["outline"]) => transferring::outline(call),
+        ("PUT", ["import"]) => transferring::import(call)?,
         ("GET", ["masks", topic]) => masking::list(call, topic)?,
 
         // Contexts, and facts about this registry.

@@ -9,6 +9,7 @@ mod routes;
 mod scopes;
 mod spellings;
 mod topics;
+mod transfers;
 mod validation;
 
 use std::collections::HashMap;

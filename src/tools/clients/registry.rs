@@ -128,7 +128,8 @@ impl Registry {
             let (text, user) = without_user(text);
             let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(no_addresses)?, &tls)?;
             // A login in the properties wins over one in the address.
-            servers.push((endpoint.for_logins(), login.clone().or(user.as_deref().map(basic))));
+            let endpoint = endpoint.for_logins().keeping_connections();
+            servers.push((endpoint, login.clone().or(user.as_deref().map(basic))));
         }
         if servers.is_empty() { Err(no_addresses()) } else { Ok(Self { servers }) }
     }
@@ -157,6 +158,10 @@ impl Registry {
                 answer_max: ANSWER_BYTES_MAX,
             };
 
+            // A request that fails on a kept connection is repeated, which the deletion of a schema must not be.
+            if method == "DELETE" && !target.starts_with("/mode/") {
+                endpoint.close_connections();
+            }
             outcome = match endpoint.call(&message, [TIMEOUT, ANSWER_WAIT]).await {
                 Ok(response) => catalog::answer(response.status, &response.body),
                 Err(error) => {
