@@ -1,20 +1,27 @@
 """Work on many things is done in bulk. These tests count calls, trips between threads, requests and connections."""
 
+import json
 import re
+import socketserver
 import subprocess
-from collections.abc import Callable, Iterator
+import urllib.request
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
+import yaml
 from confluent_kafka import Producer
 
 from support.messages import Connection, Fields
-from support.node import Node, until
+from support.node import Node, binary, free_ports, until
+from support.web import RegistryNode, tool
 
 PARTITIONS = 120
+ITEMS = 60
 LATEST, EARLIEST, MAX_TIMESTAMP = -1, -2, -3
 TIME = 1_700_000_000_000
 
@@ -52,6 +59,13 @@ def producers(peer: Connection, topic: str) -> set[tuple[Any, ...]]:
 def fetch(topic: str, wait_ms: int = 0) -> Fields:
     partitions = [{"partition": index, "partition_max_bytes": 1000} for index in range(PARTITIONS)]
     return {"max_wait_ms": wait_ms, "min_bytes": 1, "topics": [{"topic": topic, "partitions": partitions}]}
+
+
+def produce(node: Node, topic: str, partitions: Iterable[int]) -> None:
+    producer = Producer({"bootstrap.servers": node.address, "enable.idempotence": True})
+    for partition in partitions:
+        producer.produce(topic, b"value", partition=partition, timestamp=TIME)
+    assert producer.flush(60) == 0
 
 
 @contextmanager
@@ -100,13 +114,11 @@ def ask_about_idle(peer: Connection) -> None:
 def test_questions_about_many_partitions_need_no_trip_for_each(own_node: Node) -> None:
     with closing(Connection(own_node.port())) as peer:
         # Retention would open the logs that have records.
-        shape = {"num_partitions": PARTITIONS, "replication_factor": 1}
-        shape |= {"configs": [{"name": "retention.ms", "value": "-1"}]}
-        peer.ask("CreateTopics", 7, {"topics": [{"name": name, **shape} for name in ("idle", "used")], "timeout_ms": 60000})
-        producer = Producer({"bootstrap.servers": own_node.address, "enable.idempotence": True})
-        for partition in range(PARTITIONS):
-            producer.produce("used", b"value", partition=partition, timestamp=TIME)
-        assert producer.flush(60) == 0
+        configs = [{"name": "retention.ms", "value": "-1"}]
+        shape = {"num_partitions": PARTITIONS, "replication_factor": 1, "configs": configs}
+        topics = [{"name": name, **shape} for name in ("idle", "used")]
+        peer.ask("CreateTopics", 7, {"topics": topics, "timeout_ms": 60_000})
+        produce(own_node, "used", range(PARTITIONS))
         ask_about_idle(peer)
         used_sizes = sizes(peer, "used")
         assert (0,) not in used_sizes
@@ -137,8 +149,192 @@ def test_questions_about_many_partitions_need_no_trip_for_each(own_node: Node) -
 
         # A consumer that waits at a closed log gets its first record, and nothing old is remembered.
         peer.send("Fetch", 12, fetch("idle", wait_ms=60_000))
-        producer.produce("idle", b"first", partition=7)
-        assert producer.flush(60) == 0
-        assert b"first" in peer.receive("Fetch", 12)["responses"][0]["partitions"][7]["records"]
+        produce(own_node, "idle", [7])
+        assert b"value" in peer.receive("Fetch", 12)["responses"][0]["partitions"][7]["records"]
         assert offsets(peer, "idle", LATEST) == {(0, 0), (0, 1)}
         assert len(sizes(peer, "idle")) == 2
+
+
+class Site(RegistryNode):
+    """A node with ACLs and a registry, whose metrics count requests."""
+
+    def __init__(self, directory: Path) -> None:
+        self.metrics = f"127.0.0.1:{free_ports(1)[0]}"
+        super().__init__(
+            str(directory / "data"),
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users=User:ANONYMOUS",
+            "schema.registry.allow.anonymous=true",
+            f"metrics.prometheus.listener={self.metrics}",
+        )
+
+    def count(self, series: str) -> int:
+        with urllib.request.urlopen(f"http://{self.metrics}/metrics", timeout=30) as page:
+            lines = page.read().decode().splitlines()
+        return sum(int(float(line.split()[-1])) for line in lines if re.match(series, line))
+
+    @contextmanager
+    def at_most(self, most: int, *series: str) -> Iterator[None]:
+        before = {name: self.count(name) for name in series}
+        yield
+        counts = {name: self.count(name) - before[name] for name in series}
+        assert all(0 < count <= most for count in counts.values()), counts
+
+    def do(self, *arguments: str | Path, code: int = 0) -> subprocess.CompletedProcess[str]:
+        done = tool(*arguments, "--bootstrap-server", self.address)
+        assert done.returncode == code, done
+        return done
+
+    def apply(self, code: int = 0, **parts: Any) -> str:
+        (file := Path(self.directory + ".yaml")).write_text(yaml.safe_dump(parts))
+        return self.do("apply", file, code=code).stderr
+
+
+def requests(*apis: str) -> list[str]:
+    return [f'kafka_network_requestmetrics_requests_total.*request="{api}"' for api in apis]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    site = Site(tmp_path_factory.mktemp("bulk")).start()
+    yield site
+    site.end()
+
+
+def test_apply_sends_few_requests_and_names_what_is_refused(site: Site) -> None:
+    site.apply(owner="many", topics={f"t{number}.a": {"partitions": 1} for number in range(ITEMS)})
+    topics = {f"t{number}.a": {"partitions": 2} for number in range(ITEMS)}
+    quotas = [{"user": f"u{number}", "producer_byte_rate": 5, "consumer_byte_rate": 6} for number in range(ITEMS)]
+    tenants = {f"t{number}.": {"partitions": 2} for number in range(ITEMS)}
+
+    wrong_quota = {"user": "v", "producer_byte_rate": 5, "connection_creation_rate": 6}
+    said = site.apply(1, owner="many", quotas=[*quotas, wrong_quota], tenants=tenants | {"_u": {"partitions": 2}})
+    [tenant, quota, outcome] = said.splitlines()
+    assert "quota.partitions._u" in tenant and "connection_creation_rate" in quota, said
+    assert outcome == "Nothing has changed."
+
+    # A rehearsal and the change, each perhaps forwarded to the controller.
+    with site.at_most(4, *requests("AlterClientQuotas", "IncrementalAlterConfigs", "CreatePartitions")):
+        site.apply(owner="many", topics=topics, quotas=quotas, tenants=tenants)
+    exported = yaml.safe_load(site.do("export").stdout)
+    assert exported["tenants"] == tenants
+    assert "would exceed" in site.do("topics", "--create", "--topic", "t7.b", code=1).stderr
+
+
+def test_a_change_of_a_setting_logs_no_other(site: Site) -> None:
+    def alter(settings: str) -> None:
+        site.do("configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", settings)
+        shown = ("configs", "--describe", "--entity-type", "brokers", "--entity-default")
+        until("the broker shows it", lambda: settings.split(",")[0] in site.do(*shown).stdout)
+
+    site.do("configs", "--alter", "--broker-logger", "1", "--add-config", "root=INFO")
+    log = Path(site.directory + ".log")
+    alter("quota.disk.old.=5,log.cleaner.backoff.ms=7000")
+    logged = len(log.read_text())
+    alter("quota.disk.new.=6,max.connections.per.ip=999")
+    [line] = [line for line in log.read_text()[logged:].splitlines() if "have taken effect" in line]
+    assert line.endswith("settings=[max.connections.per.ip]")
+
+    # AlterConfigs replaces all settings, those of tenants too.
+    with closing(Connection(site.port())) as peer:
+        kept = [{"name": "quota.disk.new.", "value": "7"}, {"name": "min.insync.replicas", "value": "1"}]
+        response = peer.ask("AlterConfigs", 2, {"resources": [{"resource_type": 4, "configs": kept}]})
+        assert response["responses"][0]["error_code"] == 0, response
+    until("one tenant is left", lambda: yaml.safe_load(site.do("export").stdout)["tenants"].keys() == {"new."})
+
+
+@contextmanager
+def spoiling(node: Node, pattern: bytes) -> Iterator[str]:
+    """The address of a relay to `node`. In requests it puts a semicolon after the first group of `pattern`."""
+
+    class Relay(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            with closing(Connection(node.port())) as peer:
+                while size := self.rfile.read(4):
+                    request = self.rfile.read(int.from_bytes(size))
+                    peer.socket.sendall(size + re.sub(pattern, rb"\1;", request, flags=re.DOTALL))
+                    size = peer.take(4)
+                    # The node's port in the metadata becomes that of the relay.
+                    response = peer.take(int.from_bytes(size)).replace(node.port().to_bytes(4), port.to_bytes(4))
+                    self.wfile.write(size + response)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server, ThreadPoolExecutor(1) as pool:
+        port = server.server_address[1]
+        pool.submit(server.serve_forever, 0.05)
+        try:
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.shutdown()
+
+
+def test_acls_of_many_resources_change_in_few_requests(site: Site) -> None:
+    def acls(*arguments: str, topics: range = range(ITEMS)) -> subprocess.CompletedProcess[str]:
+        named = [f"--topic=t{number:02}" for number in topics]
+        return site.do("acls", "--allow-principal=User:shop", "--operation=Read", *named, *arguments)
+
+    def listed() -> int:
+        return site.do("acls", "--list").stdout.count("principal=User:shop")
+
+    acls("--add", topics=range(0, ITEMS, 20))
+    until("the broker has them", lambda: listed() == ITEMS // 20)
+    with site.at_most(4, *requests("DescribeAcls", "CreateAcls")):
+        printed = acls("--add").stdout
+    entry = "(principal=User:shop, host=*, operation=READ, permissionType=ALLOW)"
+    expected = ""
+    for number in range(ITEMS):
+        pattern = f"ResourcePattern(resourceType=TOPIC, name=t{number:02}, patternType=LITERAL)"
+        added = f"Adding ACLs for resource `{pattern}`: \n \t{entry}\n\n"
+        expected += added if number % 20 else f"Acl (pattern={pattern}, entry={entry}) already exists.\n"
+    assert printed == expected
+    until("the broker has them", lambda: listed() == ITEMS)
+
+    with site.at_most(2, *requests("DeleteAcls")):
+        said = acls("--remove", "--force", topics=range(1, ITEMS + 1)).stderr
+    assert said.count("so none was removed") == 1 and f"and {ITEMS - 21} more" in said
+    until("one is left", lambda: listed() == 1)
+
+    # Each refused entry is named, and the others are added.
+    with spoiling(site, rb"(t[34]1..User):") as address:
+        named = [f"--topic=t{number:02}" for number in range(ITEMS)]
+        done = tool("acls", "--add", "--allow-principal=User:shop", *named, "--bootstrap-server", address)
+    assert done.returncode == 1
+    assert re.findall(r"name=(\w+).* was not added: .* lacks a type", done.stderr) == ["t31", "t41"], done
+    until("the broker has the others", lambda: listed() == 1 + ITEMS - 2)
+
+    # A refusal of the first resource ends the tool there, as it ends Kafka's.
+    with spoiling(site, rb"(t\d\d..User):") as address:
+        done = tool("acls", "--add", "--allow-principal=User:shoe", *named, "--bootstrap-server", address)
+    assert done.returncode == 1 and done.stdout.count("Adding ACLs") == 1, done
+
+
+def test_schemas_move_in_few_requests_over_one_connection(site: Site, tmp_path: Path) -> None:
+    def version(number: int) -> dict[str, Any]:
+        # Each refers to the one before.
+        fields = [{"name": "last", "type": f"R{number - 1}"}] if number % 3 else []
+        schema = json.dumps({"type": "record", "name": f"R{number}", "fields": fields}, separators=(",", ":"))
+        references = {"references": [{"name": f"R{number - 1}", "subject": f"s{number - 1:02}", "version": 4}]}
+        described = {"subject": f"s{number:02}", "version": 4, "id": 100 + number, "deleted": number == 2}
+        return described | {"schemaType": "AVRO", "schema": schema} | (references if fields else {})
+
+    def schemas(*arguments: str | Path) -> str:
+        trace = ["strace", "-f", "-e", "trace=connect", "-o", str(tmp_path / "calls")]
+        command = [*trace, binary(), "schemas", "--registry", site.web.url, *map(str, arguments)]
+        with site.at_most(20, "kafka_schema_registry_api_(success|failure)_count"):
+            printed = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout
+        # The deletion of a version has a connection of its own.
+        assert 1 <= (tmp_path / "calls").read_text().count(f"htons({site.web.port})") <= 2
+        return printed
+
+    settings = {"configs": {"s05": {"compatibilityLevel": "FULL"}}, "modes": {"s06": "READONLY"}}
+    export = {"layout": 1, "config": {"compatibilityLevel": "NONE"}, **settings}
+    export |= {"versions": [version(number) for number in range(ITEMS)]}
+    (file := tmp_path / "all.json").write_text(json.dumps(export))
+    assert schemas("import", file) == f"imported {ITEMS} versions; the registry had 0 already\n"
+    assert json.loads(schemas("export")) == export
+
+    # A refused version is named, and those before it are imported.
+    broken = version(ITEMS + 3) | {"schema": "{"}
+    file.write_text(json.dumps(export | {"versions": [version(ITEMS), broken]}))
+    done = tool("schemas", "--registry", site.web.url, "import", file)
+    assert done.returncode == 1 and f"s{ITEMS + 3}, version 4" in done.stderr
+    assert json.loads(schemas("export")) == export | {"versions": [version(number) for number in range(ITEMS + 1)]}

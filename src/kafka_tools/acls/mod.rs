@@ -1,18 +1,18 @@
 //! `kafka-acls`: adds, removes and lists access control entries, with Kafka's options, output and exit codes.
 
+mod changing;
 mod options;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal;
 
 use serde_json::json;
 
+use changing::{add, remove};
 use options::{Action, Options};
 use plan::{Entry, Resource};
 use vltava_client::Cluster;
 use vltava_client::admin::acls::{self, Filter};
-use vltava_protocol::text::counted;
 use vltava_tools::help::commands::security::ACLS;
 use vltava_tools::options::{Exception, Stop, Usage};
 use vltava_tools::{say, say_line, tool};
@@ -53,31 +53,6 @@ fn execute(options: &Options) -> Result<(), Stop> {
     })
 }
 
-/// Formats ACL entries as the tool prints them, one per line.
-fn format_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
-    let lines: Vec<String> = entries.into_iter().map(|entry| format!("\t{entry}")).collect();
-    lines.join("\n")
-}
-
-/// Creates the entries of `plan`, except those that already exist.
-async fn add(cluster: &mut Cluster, plan: Entries) -> Result<(), Stop> {
-    for (resource, mut entries) in plan {
-        for existing in describe(cluster, [resource.filter()]).await?.into_values().flatten() {
-            if entries.remove(&existing) {
-                say(&format!("Acl (pattern={resource}, entry={existing}) already exists.\n"));
-            }
-        }
-        if entries.is_empty() {
-            continue;
-        }
-
-        say(&format!("Adding ACLs for resource `{resource}`: \n {}\n\n", format_entries(&entries)));
-        let request = acls::create_request(entries.into_iter().map(|entry| resource.acl(entry)));
-        cluster.call(&request).await.map_err(Exception::from)?;
-    }
-    Ok(())
-}
-
 /// Fetches the entries that match any of `filters`, by resource.
 async fn describe(
     cluster: &mut Cluster,
@@ -91,61 +66,6 @@ async fn describe(
         }
     }
     Ok(entries)
-}
-
-/// Deletes the ACL entries that `plan` lists for each resource. A resource without entries stands
-/// for all of its entries. Asks for confirmation for each resource, unless `force` is set.
-async fn remove(cluster: &mut Cluster, plan: Entries, force: bool) -> Result<(), Stop> {
-    let mut removed = Vec::new();
-    for (resource, entries) in plan {
-        let question = if entries.is_empty() {
-            format!("Delete every ACL that matches `{resource}`? (y/n)\n")
-        } else {
-            let entries = format_entries(&entries);
-            format!("Delete these ACLs: \n {entries}\n wherever `{resource}` matches? (y/n)\n")
-        };
-        if !force && !confirm(&question)? {
-            continue;
-        }
-
-        // One filter that matches exactly each entry, or else one for the whole resource.
-        let mut filters: Vec<_> =
-            entries.into_iter().map(|entry| acls::exactly(resource.acl(entry))).collect();
-        if filters.is_empty() {
-            filters.push(resource.filter());
-        }
-        // The entries are listed only to report them, so a failure does not prevent the deletion.
-        let matching = describe(cluster, filters.clone()).await.ok();
-        acls::delete(cluster, filters).await.map_err(Exception::from)?;
-
-        // Kafka's tool prints no such warning, and a script may take it for a failure. `may_remark`
-        // is false when the tool runs as Kafka's without a terminal.
-        if matching.as_ref().is_some_and(Entries::is_empty) && vltava_tools::output::may_remark() {
-            vltava_tools::output::warn(&format!(
-                "No ACL of `{resource}` matches, so none was removed."
-            ));
-        }
-        // Collect what was removed, for the summary at the end.
-        for (resource, entries) in matching.into_iter().flatten() {
-            removed.push(format!("{} of `{resource}`", counted(entries.len(), "ACL")));
-        }
-    }
-
-    // Say on standard error what was removed, and in which cluster.
-    crate::destroyed::tell(cluster, "Removed", &removed).await;
-    Ok(())
-}
-
-/// Asks the operator to confirm.
-fn confirm(question: &str) -> Result<bool, Stop> {
-    if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
-        return Err(Stop::Usage("Without a terminal nobody can confirm: add --force.".to_owned()));
-    }
-    say(question);
-    let mut line = String::new();
-    // The end of the input does not count as a confirmation.
-    let _ = std::io::stdin().read_line(&mut line);
-    Ok(line.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
 /// Prints the entries of the named resources and principals, or all entries if none is named.

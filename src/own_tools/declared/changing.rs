@@ -6,7 +6,7 @@
 //! `vltava apply` makes a cluster match YAML files. An [`Item`] is one thing that they can declare,
 //! such as a topic, an ACL, or a *link*, over which topics are mirrored from another cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use super::limits::Topics;
@@ -30,6 +30,7 @@ use vltava_protocol::error::ErrorCode;
 use vltava_protocol::extensions::mirror_resource::LINK;
 use vltava_protocol::mirrors::resource_with;
 use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::messages::alter_client_quotas::EntityData;
 use vltava_protocol::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -37,13 +38,18 @@ use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreatableTo
 use vltava_protocol::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use vltava_security::vocabulary::PermissionType;
 
-/// The most topics or ACLs in one request.
+/// The most topics that one request creates or changes.
 const BATCH: usize = 100;
+/// The most ACLs, quotas or limits in one request. Each is one record, and a controller takes 10,000 at once.
+const ITEMS_MAX: usize = 2_000;
 /// The most partitions that one request creates. A controller takes 10,000 records at once.
 const PARTITIONS_MAX: i32 = 5_000;
 const ERRORS_SHOWN: usize = 20;
 /// How long the start of a mirror is retried while its link is not ready.
 const LINK_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The error code and the message in a response.
+type Verdict = (i16, Option<String>);
 
 /// Sends the steps of a plan, and collects the errors of single items.
 struct Sender<'a> {
@@ -73,7 +79,7 @@ pub(super) async fn rehearse(
     let rehearsal = Some(Rehearsal::default());
     let mut sender = Sender { cluster, wanted, steps: &plan.steps, rehearsal, errors: Vec::new() };
     sender.send_limits().await?;
-    sender.send_quotas().await;
+    sender.send_quotas().await?;
     sender.send_topics().await?;
     sender.send_links().await?;
     sender.send_captures().await;
@@ -95,7 +101,7 @@ pub(super) async fn carry_out(
     sender.add_acls(PermissionType::Deny).await?;
     sender.check_errors()?;
     sender.send_limits().await?;
-    sender.send_quotas().await;
+    sender.send_quotas().await?;
     sender.send_topics().await?;
     sender.check_errors()?;
 
@@ -157,14 +163,32 @@ fn acls_of<'a>(steps: impl Iterator<Item = &'a Step>, permission: PermissionType
     acls
 }
 
-/// Builds the change that gives the quota `key` of `entity` a `value`, or removes it if that is `None`.
-fn quota_change(entity: &Settings, key: &str, value: Option<&String>) -> Quota<Option<f64>> {
+/// A step for a quota, with the entity and the key of its item.
+type QuotaStep<'a> = (&'a Settings, &'a String, &'a Step);
+
+/// Builds the change that carries out `steps`, which are all for one entity.
+fn quota_change(steps: &[QuotaStep<'_>]) -> Quota<Option<f64>> {
+    let (entity, ..) = steps[0];
     // The protocol has null for the default user, client or address.
     let entity = entity.iter().map(|(kind, name)| {
         (kind.clone(), if name == DEFAULT { None } else { Some(name.clone()) })
     });
-    let number = value.map(|text| text.parse().expect("a declared quota was parsed as a number"));
-    Quota { entity: entity.collect(), values: vec![(key.to_owned(), number)] }
+    let values = steps.iter().map(|&(_, key, step)| {
+        let parse = |text: &String| text.parse().expect("a declared quota was parsed as a number");
+        (key.clone(), step.value().map(parse))
+    });
+    Quota { entity: entity.collect(), values: values.collect() }
+}
+
+/// The error for a response that says nothing about a part of its request.
+fn unanswered() -> Verdict {
+    (ErrorCode::UnknownServerError.code(), Some("the response has no result for it".to_owned()))
+}
+
+/// Whether the changes that have got this `verdict` together must be sent apart, to find out which
+/// of them it is about. A denial is about all.
+fn is_unclear((code, _): &Verdict, changes: usize) -> bool {
+    changes > 1 && *code != 0 && *code != ErrorCode::ClusterAuthorizationFailed.code()
 }
 
 /// Builds the change that carries out `steps`, which are all those for the link `name` and its
@@ -275,31 +299,91 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Sets and removes rules for topics and tenants' limits, which are settings of all brokers. Each
-    /// has a request of its own, so that an error can name it.
+    /// Keeps the error in a `verdict` for each of `steps`.
+    fn note_verdict<'s>(&mut self, steps: impl Iterator<Item = &'s Step>, verdict: &Verdict) {
+        let (code, message) = verdict;
+        for step in steps {
+            self.note_result(&step.item, ClientError::check(*code, message.clone()));
+        }
+    }
+
+    /// Sets and removes rules for topics and tenants' limits, which are settings of all brokers.
+    /// Those of one request succeed or fail together, so a refused request is sent again in halves,
+    /// until its error can name one setting.
     async fn send_limits(&mut self) -> Result<(), Failure> {
-        for step in self.steps {
-            let Item::Limit(key) = &step.item else { continue };
-            let change = settings::change(settings::BROKER, ALL_BROKERS, [(key, step.value())]);
-            self.alter_settings(vec![change], |_all_brokers| step.item.clone()).await?;
+        let limits = Vec::from_iter(self.steps.iter().filter_map(|step| match &step.item {
+            Item::Limit(key) => Some((key, step)),
+            _ => None,
+        }));
+
+        // The batches still to send, the next one last.
+        let mut waiting = Vec::from_iter(limits.chunks(ITEMS_MAX).rev());
+        while let Some(batch) = waiting.pop() {
+            let values = batch.iter().map(|&(key, step)| (key, step.value()));
+            let change = settings::change(settings::BROKER, ALL_BROKERS, values);
+            let mut request = settings::alter_request(vec![change]);
+            request.validate_only = self.is_rehearsal();
+            let response = self.cluster.ask(&request).await?.responses.pop();
+            let verdict = response.map_or_else(unanswered, |it| (it.error_code, it.error_message));
+
+            if is_unclear(&verdict, batch.len()) {
+                let (first, second) = batch.split_at(batch.len() / 2);
+                waiting.extend([second, first]);
+            } else {
+                self.note_verdict(batch.iter().map(|&(_, step)| step), &verdict);
+            }
         }
         Ok(())
     }
 
-    /// Sets and removes quotas.
-    async fn send_quotas(&mut self) {
-        for step in self.steps {
-            let Item::Quota(entity, key) = &step.item else { continue };
-            let mut request = quotas::alter_request([quota_change(entity, key, step.value())]);
-            request.validate_only = self.is_rehearsal();
-            let result = self.cluster.call(&request).await;
-            self.note_result(&step.item, result);
+    /// Sets and removes quotas. Those of one entity succeed or fail together, so they are sent again
+    /// one by one if they are refused.
+    async fn send_quotas(&mut self) -> Result<(), Failure> {
+        let steps = Vec::from_iter(self.steps.iter().filter_map(|step| match &step.item {
+            Item::Quota(entity, key) => Some((entity, key, step)),
+            _ => None,
+        }));
+        // The steps are sorted, and a request may name an entity only once.
+        let entities = Vec::from_iter(steps.chunk_by(|(a, ..), (b, ..)| a == b));
+
+        for batch in entities.chunks(ITEMS_MAX) {
+            for (steps, verdict) in batch.iter().zip(self.alter_quotas(batch).await?) {
+                if !is_unclear(&verdict, steps.len()) {
+                    self.note_verdict(steps.iter().map(|&(.., step)| step), &verdict);
+                    continue;
+                }
+                for single in steps.chunks(1) {
+                    let verdict = self.alter_quotas(&[single]).await?.remove(0);
+                    self.note_verdict(single.iter().map(|&(.., step)| step), &verdict);
+                }
+            }
         }
+        Ok(())
+    }
+
+    /// Sends the steps of `entities` in one request. Returns a verdict for each, in their order.
+    async fn alter_quotas(
+        &mut self,
+        entities: &[&[QuotaStep<'_>]],
+    ) -> Result<Vec<Verdict>, Failure> {
+        let mut request = quotas::alter_request(entities.iter().map(|steps| quota_change(steps)));
+        request.validate_only = self.is_rehearsal();
+
+        // The response has the entities, and their parts, in any order.
+        let sorted = |parts: Vec<EntityData>| {
+            BTreeMap::from_iter(parts.into_iter().map(|part| (part.entity_type, part.entity_name)))
+        };
+        let mut verdicts = HashMap::new();
+        for entry in self.cluster.ask(&request).await?.entries {
+            verdicts.insert(sorted(entry.entity), (entry.error_code, entry.error_message));
+        }
+        let asked = request.entries.into_iter().map(|entry| sorted(entry.entity));
+        Ok(asked.map(|entity| verdicts.remove(&entity).unwrap_or_else(unanswered)).collect())
     }
 
     /// Adds partitions, changes the settings of topics, and creates topics, in this order.
     async fn send_topics(&mut self) -> Result<(), Failure> {
-        let validate_only = self.is_rehearsal();
+        let mut grown = Vec::new();
         let mut new_topics = Vec::new();
         let mut changed = Vec::new();
         for Step { item, action, .. } in self.steps {
@@ -321,31 +405,44 @@ impl Sender<'_> {
                     let new_values = changes.iter().map(|(key, [_old, new])| (key, new.clone()));
                     changed.push(settings::change(settings::TOPIC, name, new_values));
                 }
-                &Action::Grow(count) => {
-                    let topics = vec![CreatePartitionsTopic {
-                        name: name.clone(),
-                        count,
-                        assignments: None,
-                        ..Default::default()
-                    }];
-                    let request = CreatePartitionsRequest {
-                        topics,
-                        timeout_ms: TIMEOUT_MS,
-                        validate_only,
-                        ..Default::default()
-                    };
-                    let result = self.cluster.call(&request).await;
-                    self.note_result(item, result);
-                }
+                &Action::Grow(count) => grown.push(CreatePartitionsTopic {
+                    name: name.clone(),
+                    count,
+                    assignments: None,
+                    ..Default::default()
+                }),
                 // These actions are only for other items than topics.
                 Action::Set(..) | Action::Remove | Action::ChangePassword | Action::Resend => {}
             }
         }
 
+        self.add_partitions(&grown).await?;
         for batch in changed.chunks(BATCH) {
             self.alter_settings(batch.to_vec(), Item::Topic).await?;
         }
         self.create_topics(&new_topics).await
+    }
+
+    /// Adds partitions to topics, many in a request.
+    async fn add_partitions(&mut self, grown: &[CreatePartitionsTopic]) -> Result<(), Failure> {
+        let most_partitions = grown.iter().map(|topic| topic.count).fold(1, i32::max);
+        for batch in grown.chunks(((PARTITIONS_MAX / most_partitions) as usize).max(1)) {
+            let request = CreatePartitionsRequest {
+                topics: batch.to_vec(),
+                timeout_ms: TIMEOUT_MS,
+                validate_only: self.is_rehearsal(),
+                ..Default::default()
+            };
+            let mut results = self.cluster.ask(&request).await?.results;
+            results.sort_by(|a, b| a.name.cmp(&b.name));
+            for result in results {
+                self.note_result(
+                    &Item::Topic(result.name),
+                    ClientError::check(result.error_code, result.error_message),
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Creates topics, many in a request.
@@ -381,7 +478,7 @@ impl Sender<'_> {
     /// Creates the new ACLs that have this `permission`.
     async fn add_acls(&mut self, permission: PermissionType) -> Result<(), Failure> {
         let additions = self.steps.iter().filter(|step| step.action != Action::Remove);
-        for batch in acls_of(additions, permission).chunks(BATCH) {
+        for batch in acls_of(additions, permission).chunks(ITEMS_MAX) {
             let response = self.cluster.ask(&acls::create_request(batch.iter().cloned())).await?;
             for (acl, result) in batch.iter().zip(response.results) {
                 self.note_result(
@@ -397,7 +494,7 @@ impl Sender<'_> {
     /// the run, because the client does not tell which ACL it concerns.
     async fn remove_acls(&mut self, permission: PermissionType) -> Result<(), Failure> {
         let removals = self.steps.iter().filter(|step| step.action == Action::Remove);
-        for batch in acls_of(removals, permission).chunks(BATCH) {
+        for batch in acls_of(removals, permission).chunks(ITEMS_MAX) {
             let filters = batch.iter().cloned().map(acls::exactly).collect();
             for result in acls::delete(self.cluster, filters).await? {
                 result?;

@@ -38,10 +38,12 @@ pub(super) fn check(
     }
 
     // The rehearsal judges each request alone, so it misses a sum that is too large.
+    let growing = growing_topics(plan);
     for (key, limit) in limits_after(present, plan) {
         if let Some(prefix) = key.strip_prefix(tenants::PARTITIONS)
             && let Ok(limit) = limit.parse::<i64>()
-            && let Some(step) = last_growing_step(plan, prefix)
+            // Without a step that adds partitions, an exceeded limit is no error.
+            && let Some((_, step)) = with_prefix(&growing, prefix).last()
         {
             let sum = count_partitions(present, &changed, prefix);
             if sum > limit {
@@ -152,18 +154,30 @@ fn limits_after(present: &Present, plan: &Plan) -> Settings {
     limits
 }
 
-/// The last step that adds partitions to the tenant `prefix`. Without such a step, an exceeded limit
-/// is no error.
-fn last_growing_step<'a>(plan: &'a Plan, prefix: &str) -> Option<&'a Step> {
-    plan.steps.iter().rfind(|step| {
-        let is_of_tenant = matches!(&step.item, Item::Topic(name) if name.starts_with(prefix));
-        is_of_tenant && matches!(step.action, Action::Create(_) | Action::Grow(_))
-    })
+/// The steps that add partitions, by the names of their topics.
+fn growing_topics(plan: &Plan) -> BTreeMap<String, &Step> {
+    let mut growing = BTreeMap::new();
+    for step in &plan.steps {
+        if let (Item::Topic(name), Action::Create(_) | Action::Grow(_)) = (&step.item, &step.action)
+        {
+            growing.insert(name.clone(), step);
+        }
+    }
+    growing
+}
+
+/// The entries whose names begin with `prefix`.
+fn with_prefix<'a, T>(
+    by_name: &'a BTreeMap<String, T>,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a T)> {
+    by_name.range(prefix.to_owned()..).take_while(move |(name, _)| name.starts_with(prefix))
 }
 
 /// The fewest partitions that the tenant `prefix` will have. A topic of unknown size counts as one.
 fn count_partitions(present: &Present, changed: &Topics, prefix: &str) -> i64 {
-    let unchanged = present.topics.iter().filter(|(name, _)| !changed.contains_key(*name));
-    let of_tenant = unchanged.chain(changed).filter(|(name, _)| name.starts_with(prefix));
+    let unchanged =
+        with_prefix(&present.topics, prefix).filter(|(name, _)| !changed.contains_key(*name));
+    let of_tenant = unchanged.chain(with_prefix(changed, prefix));
     of_tenant.map(|(_, topic)| i64::from(topic.partitions.unwrap_or(1))).sum()
 }

@@ -242,9 +242,8 @@ impl<'a> Run<'a> {
             // Record the changes first, so that a later run knows of them even if this one is killed.
             self.record.write(cluster, topic, &self.plan.during).await?;
             changing::carry_out(cluster, self.wanted, &self.plan).await?;
-            self.await_brokers(cluster).await?;
 
-            (self.present, self.plan) = self.plan_again(cluster).await?;
+            (self.present, self.plan) = self.await_brokers(cluster).await?;
             if self.plan.steps.is_empty() {
                 self.record.write(cluster, topic, &self.plan.after).await?;
                 return Ok(self.exit_code());
@@ -278,21 +277,27 @@ impl<'a> Run<'a> {
         Ok((present, plan))
     }
 
-    /// Waits until every broker shows the plan's steps, which have been carried out.
-    async fn await_brokers(&self, cluster: &mut Cluster) -> Result<(), Failure> {
+    /// Waits until every broker shows the plan's steps, which have been carried out. Returns what the
+    /// last of them shows, and the plan of what is left to do.
+    async fn await_brokers(&self, cluster: &mut Cluster) -> Result<(Present, Plan), Failure> {
         let began = Instant::now();
         let mut confirmed = BTreeSet::new();
+        let mut last_shown = None;
         loop {
             // Refresh the list of brokers, since one may have left, and find one that has not
             // confirmed yet.
             cluster.node_ids().await?;
             let unconfirmed = cluster.nodes().find(|node| !confirmed.contains(&node.id));
             let Some((id, address)) = unconfirmed.map(|node| (node.id, node.address())) else {
-                return Ok(());
+                return match last_shown {
+                    Some(shown) => Ok(shown),
+                    None => self.plan_again(cluster).await,
+                };
             };
 
             match self.check_broker(cluster, &address).await {
-                Ok(()) => {
+                Ok(shown) => {
+                    last_shown = Some(shown);
                     confirmed.insert(id);
                 }
                 // The broker lags, or cannot be reached. Both may pass.
@@ -307,12 +312,17 @@ impl<'a> Run<'a> {
     }
 
     /// Fails, and names a step, if the broker at `address` does not show all of the plan's steps yet.
-    async fn check_broker(&self, cluster: &mut Cluster, address: &str) -> Result<(), Failure> {
+    /// Otherwise returns the result of [`Self::plan_again`] there.
+    async fn check_broker(
+        &self,
+        cluster: &mut Cluster,
+        address: &str,
+    ) -> Result<(Present, Plan), Failure> {
         // Plan again by what this broker says. If a step comes up again, the broker has not seen it.
         cluster.ask_only(Some(address.to_owned()));
         let planned = self.plan_again(cluster).await;
         cluster.ask_only(None);
-        let (_, next_plan) = planned?;
+        let (present, next_plan) = planned?;
         let done =
             BTreeSet::from_iter(self.plan.steps.iter().map(|step| (&step.item, &step.action)));
         let repeated =
@@ -331,7 +341,7 @@ impl<'a> Run<'a> {
                 return Err(Failure::new(step.to_string()));
             }
         }
-        Ok(())
+        Ok((present, next_plan))
     }
 }
 
