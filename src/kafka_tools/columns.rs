@@ -1,5 +1,7 @@
 //! The tables of the tools for groups, built one column after the other.
 
+use std::fmt::Write as _;
+
 use vltava_protocol::text::OnOneLine;
 
 /// The least width of a column that fits its cells.
@@ -8,8 +10,25 @@ pub(crate) const WIDTH_MIN: usize = 15;
 /// A table with a heading, and a line for each row.
 pub(crate) struct Table<'a, R> {
     rows: &'a [R],
-    /// The padded cells of each column, beginning with its heading.
-    columns: Vec<Vec<String>>,
+    columns: Vec<Column>,
+}
+
+/// The cells of a column, without their padding. A table may have a row for each partition, so they
+/// share one text.
+struct Column {
+    text: String,
+    /// Where each cell begins in `text`, the heading first, and where the last one ends.
+    bounds: Vec<usize>,
+    width: usize,
+    /// What follows each cell.
+    gap: &'static str,
+}
+
+impl Column {
+    /// The cell in the line with this number. The heading is in line 0.
+    fn cell(&self, line: usize) -> &str {
+        &self.text[self.bounds[line]..self.bounds[line + 1]]
+    }
 }
 
 impl<'a, R> Table<'a, R> {
@@ -24,9 +43,13 @@ impl<'a, R> Table<'a, R> {
         width: usize,
         cell: impl Fn(&'a R) -> T,
     ) -> Self {
-        let cells = self.rows.iter().map(|row| OnOneLine(&cell(row).to_string()).to_string());
-        let cells = std::iter::once(heading.to_owned()).chain(cells);
-        self.columns.push(cells.map(|cell| format!("{cell:<width$} ")).collect());
+        let mut text = heading.to_owned();
+        let mut bounds = vec![0, text.len()];
+        for row in self.rows {
+            write!(text, "{}", OnOneLine(&cell(row).to_string())).expect("a string takes any text");
+            bounds.push(text.len());
+        }
+        self.columns.push(Column { text, bounds, width, gap: " " });
         self
     }
 
@@ -37,12 +60,12 @@ impl<'a, R> Table<'a, R> {
         least: usize,
         cell: impl Fn(&'a R) -> T,
     ) -> Self {
-        let widths = self
-            .rows
-            .iter()
-            .map(|row| OnOneLine(&cell(row).to_string()).to_string().chars().count());
-        let width = widths.fold(least, usize::max);
-        self.fixed(heading, width, cell)
+        let mut table = self.fixed(heading, least, cell);
+        if let Some(column) = table.columns.last_mut() {
+            let widths = (1..=table.rows.len()).map(|line| column.cell(line).chars().count());
+            column.width = widths.fold(least, usize::max);
+        }
+        table
     }
 
     /// Adds a column that is as wide as its widest cell.
@@ -57,8 +80,8 @@ impl<'a, R> Table<'a, R> {
 
     /// Removes the space after the latest column.
     pub(crate) fn tight(mut self) -> Self {
-        for cell in self.columns.last_mut().into_iter().flatten() {
-            cell.pop();
+        if let Some(column) = self.columns.last_mut() {
+            column.gap = "";
         }
         self
     }
@@ -69,14 +92,26 @@ impl<'a, R> Table<'a, R> {
     }
 
     pub(crate) fn text(self) -> String {
-        let line = |row: usize| self.columns.iter().map(move |cells| &*cells[row]).chain(["\n"]);
-        (0..=self.rows.len()).flat_map(line).collect()
+        let mut text = String::new();
+        for line in 0..=self.rows.len() {
+            for column in &self.columns {
+                let cell = column.cell(line);
+                text += cell;
+                text.extend(std::iter::repeat_n(
+                    ' ',
+                    column.width.saturating_sub(cell.chars().count()),
+                ));
+                text += column.gap;
+            }
+            text.push('\n');
+        }
+        text
     }
 }
 
 /// The cell for a value that may be missing.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or("-".to_owned(), |value| value.to_string())
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]
