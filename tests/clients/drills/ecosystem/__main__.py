@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from drills.ecosystem import connect, debezium, flink, handover, streams
+from drills.ecosystem import connect, debezium, flink, handover, secured_connect, streams
 from drills.ecosystem.site import Site, running
 from support.node import KAFKA, VLTAVA
 
@@ -18,8 +18,12 @@ PARTS: dict[str, Callable[[Site], int]] = {
     "debezium": debezium.drill,
     "flink": flink.drill,
 }
-# These have captures, which Kafka's nodes lack.
-OWN_PARTS = {"transformations": handover.compare_transformations, "handover": handover.hand_over}
+# These need captures or the audit log, which Kafka's nodes lack.
+OWN_PARTS = {
+    "transformations": handover.compare_transformations,
+    "handover": handover.hand_over,
+    "secured-connect": secured_connect.drill,
+}
 
 parser = argparse.ArgumentParser("ecosystem-drill", description=__doc__)
 parser.add_argument("parts", nargs="*", metavar="PART", help=f"of {', '.join(PARTS | OWN_PARTS)} (default: all)")
